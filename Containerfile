@@ -1,5 +1,5 @@
 # Masters and workers as containers: podman build -t titan . (or docker build -t titan -f Containerfile .)
-ARG BASE=docker.io/library/python:3.13-slim
+ARG BASE=docker.io/library/python:3.15-slim
 
 FROM $BASE AS build
 # For example [s3,notify].

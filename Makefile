@@ -16,8 +16,8 @@ JOBS ?= $(shell echo $$((2 * $$(nproc))))
 PLUGINS := --disable-plugin-autoload -p xdist.plugin -p pytest_asyncio.plugin -p pytest_timeout -p titan.pytest_plugin
 pytest_in = PYTHONDONTWRITEBYTECODE= $(1)/bin/python -m pytest $(PLUGINS) -n $(JOBS) --maxprocesses 8 --dist loadfile
 PYTEST = $(call pytest_in,$(VENV))
-# The newest supported Python. `make test-conda` takes it from conda-forge, whose builds lack some system calls.
-NEWEST_PYTHON := 3.14
+# The oldest Python that users' projects may have. `make test-oldest` takes it from conda-forge.
+OLDEST_PYTHON := 3.11
 EXAMPLES ?= 2000
 QUOTING_SEEDS ?= 6000
 REFERENCE_SEEDS ?= 2000
@@ -31,7 +31,7 @@ BENCH_ARGS ?=
 FRAMEWORKS := scikit-learn 'dask[array]'
 
 .PHONY: help compiled demo fuzz sim mutants check check-web check-constraints format web wheel lowest deb release screenshots bench clean
-.PHONY: test test-cluster test-extras test-portable test-installed test-released test-conda test-latest test-long test-load test-integrations
+.PHONY: test test-cluster test-extras test-portable test-installed test-released test-oldest test-latest test-long test-load test-integrations
 
 help:
 	@echo "make demo    a cluster of five processes, a map-reduce, and the leader killed in the middle"
@@ -41,7 +41,7 @@ help:
 	@echo "make test-portable  the README, the tutorials and the worker without the interfaces that only Linux has"
 	@echo "make test-installed  the README and the guides against the wheel, with TLS and --run-as (needs root)"
 	@echo "make test-released  the examples and guides of earlier releases against this code"
-	@echo "make test-conda  calls and the worker on conda-forge's Python $(NEWEST_PYTHON) (needs micromamba)"
+	@echo "make test-oldest  calls, the worker and stored bytecode on Python $(OLDEST_PYTHON) (needs micromamba)"
 	@echo "make test-latest  the adapters with the newest dependencies that pyproject.toml allows"
 	@echo "make test-long  fuzz, sim, test-load, wheel, lowest, and the suites of joblib and the executor"
 	@echo "make test-load  100,000 jobs and 2,000 connections do not move the leader; needs an idle machine"
@@ -64,10 +64,11 @@ help:
 	@echo "make clean   remove the environment and everything that tools left behind"
 
 $(TITAN): pyproject.toml constraints.txt
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || \
-		{ echo "error: Titan needs Python 3.11 or newer; this is $$($(PYTHON) --version 2>&1)" >&2; \
-		  echo "hint: make PYTHON=python3.12 …" >&2; exit 1; }
-	@test -x $(BIN)/pip || $(PYTHON) -m venv $(VENV) || \
+	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 15))' || \
+		{ echo "error: these targets need Python 3.15 or newer; this is $$($(PYTHON) --version 2>&1)" >&2; \
+		  echo "hint: make PYTHON=python3.15 …" >&2; exit 1; }
+	@$(BIN)/python -c 'import pip, sys; sys.exit(sys.version_info < (3, 15))' 2>/dev/null || \
+		$(PYTHON) -m venv --clear $(VENV) || \
 		{ echo "hint: on Debian, apt-get install python3-venv" >&2; rm -rf $(VENV); exit 1; }
 	@echo "Installing Titan into $(VENV): some 30 packages, about 2 minutes on a slow line …"
 	@$(INSTALL) -e .
@@ -112,19 +113,23 @@ test-portable: $(TITAN)
 	$(UV) pip install --python $(PORTABLE)/.venv -c constraints.txt -e '$(PORTABLE)[test]'
 	cd $(PORTABLE) && $(call pytest_in,.venv) tests/portable tests/examples/test_tutorials.py $(PYTEST_ARGS)
 
-CONDA := build/conda-$(NEWEST_PYTHON)
-$(CONDA)/bin/python:
-	micromamba create --quiet --yes -p $(abspath $(CONDA)) -c conda-forge python=$(NEWEST_PYTHON)
+OLDEST := build/python-$(OLDEST_PYTHON)
+$(OLDEST)/bin/python:
+	micromamba create --quiet --yes -p $(abspath $(OLDEST)) -c conda-forge python=$(OLDEST_PYTHON)
 
-test-conda: $(LIGHT) $(CONDA)/bin/python
-	$(UV) venv --clear --python $(CONDA)/bin/python $(CONDA)-venv
-	$(UV) pip install --python $(CONDA)-venv -c constraints.txt -e '.[test]' mypy pandas polars pyarrow pydantic gevent gunicorn
-	$(UV) pip install --python $(CONDA)-venv 'django==6.1.4' 'pytest-django==4.14.0'
-	TITAN_TEST_CLIENTS=$(abspath $(CONDA))-venv/bin/python $(PYTEST) -n 0 tests/cluster/test_python_versions.py
-	$(call pytest_in,$(CONDA)-venv) tests/spec/test_call_*.py tests/sdk/test_arrivals.py tests/sdk/test_functions.py \
+# Some of the pinned versions need a newer Python.
+test-oldest: $(LIGHT) $(OLDEST)/bin/python
+	$(UV) venv --clear --python $(OLDEST)/bin/python $(OLDEST)-venv
+	grep -vE '^(numpy|rpds-py)==' constraints.txt > $(OLDEST)-venv/constraints.txt
+	$(UV) pip install --python $(OLDEST)-venv --compile-bytecode -c $(OLDEST)-venv/constraints.txt \
+		-e '.[test]' mypy pandas polars pyarrow pydantic
+	$(OLDEST)-venv/bin/python -m compileall -q titan titan_sdk
+	TITAN_TEST_CLIENTS=$(abspath $(OLDEST))-venv/bin/python $(PYTEST) -n 0 tests/cluster/test_python_versions.py
+	$(call pytest_in,$(OLDEST)-venv) tests/spec/test_call_*.py tests/sdk/test_arrivals.py tests/sdk/test_functions.py \
 		tests/differential/test_classes.py tests/cluster/test_calls.py tests/smoke/test_commands.py \
 		tests/exec/test_worker.py tests/exec/test_warden.py tests/exec/test_functions.py \
-		tests/golden/test_golden.py tests/conda $(PYTEST_ARGS)
+		tests/golden/test_golden.py tests/cluster/test_released_calls.py tests/cluster/test_released_records.py \
+		$(PYTEST_ARGS)
 
 LATEST := build/latest
 test-latest: $(TITAN)
@@ -184,7 +189,7 @@ check: $(STAMP)
 check-constraints: $(TITAN)
 	@mkdir -p build
 	printf '%s\n' $(FRAMEWORKS) | $(BIN)/uv pip compile --quiet --no-header --no-annotate --all-extras \
-		--python $(BIN)/python --python-version 3.11 -c constraints.txt pyproject.toml - > build/constraints.txt
+		--python $(BIN)/python --python-version 3.15 -c constraints.txt pyproject.toml - > build/constraints.txt
 	sed 's/ *[#;].*//' constraints.txt | diff -u - build/constraints.txt
 
 format: $(STAMP)

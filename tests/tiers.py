@@ -22,7 +22,6 @@ FOLDERS: Final = {
     "portable": ("portable",),
     "installed": ("installed",),
     "released": ("released",),
-    "conda": ("conda",),
     "load": ("load",),
     "integrations": ("integrations",),
 }

@@ -33,8 +33,11 @@ jobs:
         with:
           persist-credentials: false
       - uses: azure/setup-helm@v4
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: make release
+      - run: .ci/run release
       - name: Check that the tag names this version
         if: github.ref_type == 'tag'
         run: ls "dist/titan_cluster-${GITHUB_REF_NAME#v}.tar.gz"

@@ -1,6 +1,6 @@
 """A client with another minor version of Python than the worker's can submit calls.
 
-`TITAN_TEST_CLIENTS` lists interpreters that have Titan installed, as in `make test-conda`. Without it, the
+`TITAN_TEST_CLIENTS` lists interpreters that have Titan installed, as in `make test-oldest`. Without it, the
 client only claims a version, which no worker can provide.
 """
 

@@ -44,7 +44,7 @@ RUN_BY = {
         (page for page in GUIDES if re.match(r"get-started/(from|tutorial)-", page)),
         "tests/examples/test_tutorials.py",
     ),
-    "recipes/django-tasks.md": "tests/conda/test_django_tasks.py",
+    "recipes/django-tasks.md": "tests/frameworks/test_django_tasks.py",
     "recipes/django.md": "tests/frameworks/test_web_guides.py",
     "recipes/fastapi.md": "tests/frameworks/test_web_guides.py",
     "operate/deployment.md": "tests/cluster/test_book.py",

@@ -175,7 +175,8 @@ def test_a_snapshot_frees_the_calls_of_the_state_that_it_replaces(monkeypatch) -
     (form,) = machine.state.backlog.forms.values()
     machine.restore(machine.freeze())
     gc.collect()
-    assert sys.getrefcount(form) == 2  # the variable and the argument
+    unshared = object()
+    assert sys.getrefcount(form) == sys.getrefcount(unshared)
 
 
 def test_a_reader_cannot_change_a_packed_call(machine: MachineDriver, monkeypatch) -> None:

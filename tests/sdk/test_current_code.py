@@ -1,4 +1,4 @@
-"""Which project the next round of a loop takes. `tests/conda` has the whole path with Django."""
+"""Which project the next round of a loop takes. `tests/frameworks` has the whole path with Django."""
 
 import asyncio
 from types import SimpleNamespace as Row

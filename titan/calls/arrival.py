@@ -92,7 +92,7 @@ class Arrival:
         self._firsts: dict[int, Any] = {}
         # Each table holds the objects whose ids are its keys, so that those stay.
         self._plain: dict[int, tuple[Any, Any]] = {}
-        self._made: dict[Hashable, tuple[Any, Any]] = {}
+        self._made: dict[tuple[int, type, Hashable], tuple[Any, Any]] = {}
 
     # --- notes --------------------------------------------------------------------------------
 

@@ -62,7 +62,7 @@ def _nothing_new(log: Journal, message: Message, *, matched: int) -> Fit:
     """We hold all of it: claim no more than it shows, and keep what lies behind."""
     last = log.last_index
     commit = min(message["commit_index"], matched)
-    rewritten = message | {
+    rewritten: Message = message | {
         "prevLogIdx": last, "prevLogTerm": log.term_at(last), "entries": [],
         "commit_index": commit,
     }  # fmt: skip

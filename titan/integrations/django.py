@@ -143,7 +143,7 @@ class TitanBackend(BaseTaskBackend):  # type: ignore[misc]
         except (InvalidTask, InvalidTaskBackend) as error:
             problems = [str(error)]
         else:
-            overrides = ({}, *queues.values(), *tasks.values())
+            overrides: tuple[Any, ...] = ({}, *queues.values(), *tasks.values())
             problems = [text for one in overrides for text in _problems_of(self.options, one)]
         return [
             checks.Error(f"TASKS[{self.alias!r}]['OPTIONS']: {text}", id="titan.E001")

@@ -60,7 +60,7 @@ class StoredProject(NamedTuple):
                     else:
                         is_sealed = content.read(len(MAGIC)) == MAGIC
                         content.seek(0)
-                        digest = hashlib.file_digest(content, "sha256").digest()  # type: ignore[arg-type]
+                        digest = hashlib.file_digest(content, "sha256").digest()  # type: ignore[call-overload]
                         files[member.name] = b"" if is_sealed else digest
         except tarfile.TarError:
             raise UserError("the run's code is an uploaded archive, not a project") from None

@@ -81,7 +81,7 @@ def _read_ignores(value: object) -> tuple[str, ...]:
 
 
 def _read_files(value: object) -> tuple[str, ...]:
-    listed = value if isinstance(value, list | tuple) else [value]
+    listed: Sequence[Any] = value if isinstance(value, list | tuple) else [value]
     if not all(isinstance(one, str) for one in listed):
         raise ValueError("files must be a list of paths or glob patterns")
     patterns = tuple(dict.fromkeys(map(globs.clean, listed)))

@@ -180,7 +180,7 @@ def _to_text(value: Any) -> str:
     return str(value)
 
 
-FUNCTIONS: Final[Mapping[str, tuple[range, Callable[..., Any]]]] = {  # with how many values
+FUNCTIONS: Final[Mapping[str, tuple[range, Any]]] = {  # with how many values
     "len": (range(1, 2), _length),
     "abs": (range(1, 2), lambda value: abs(number(value))),
     "min": (range(1, 9), lambda *values: _extreme(min, values)),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 import msgspec
@@ -126,7 +126,7 @@ def in_words(scale: ReplicasSpec | None) -> str:
 
 def read_watch(value: object) -> tuple[str, ...]:
     """Paths or glob patterns in the project. Raises `ValueError`."""
-    listed = value if isinstance(value, list | tuple) else [value]
+    listed: Sequence[Any] = value if isinstance(value, list | tuple) else [value]
     if not all(isinstance(one, str) for one in listed):
         raise ValueError("must be a list of paths or glob patterns")
     return tuple(dict.fromkeys(map(globs.clean, listed)))

@@ -63,8 +63,9 @@ async def set_channel(api: Api, call: Call) -> ChannelChange:
         raise UserError(problem)
     if new.timezone and (problem := why_not_timezone(new.timezone)):
         raise UserError(problem)
-    cleared = {name: "" for name in ("quiet", "digest") if getattr(new, name) == "none"}
-    command = SetChannel(name=call.path["name"], **msgspec.structs.asdict(new) | cleared)
+    fields = msgspec.structs.asdict(new)
+    fields |= {name: "" for name in ("quiet", "digest") if fields[name] == "none"}
+    command = SetChannel(name=call.path["name"], **fields)
     done = await api.write(command, key=call.idempotency_key)
     return ChannelChange(done.index, done.value)
 

@@ -110,8 +110,10 @@ def _sent_form(task: Task[..., R]) -> Task[..., R]:
     try:
         home_by_name(task.__wrapped__)
     except UserError:
-        return task._by_value
-    return task._by_name
+        form: Task[..., R] = task._by_value
+    else:
+        form = task._by_name
+    return form
 
 
 def _is_named_by_default(task: Task[..., Any]) -> bool:

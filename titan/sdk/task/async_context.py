@@ -253,7 +253,8 @@ class AsyncTaskContext(TaskFacts):
         gate = declare_gate(action, arguments, approvers=approvers, form=form, timeout=timeout)
         request = Request(self.steps, gate, suspend_after=suspend_after, run=lambda work: work)
         gate_id: JobId = await self.step(*request.first_step())
-        return await self.step(*request.second_step(gate_id))
+        decision: Approval = await self.step(*request.second_step(gate_id))
+        return decision
 
     async def wait_signal(
         self, name: str, timeout: Duration | None = None, *, ack: bool = True

@@ -111,7 +111,7 @@ def functions_of(value: object) -> list[FunctionType]:
     """Return a function, what a decorator such as `@task` has wrapped, or the methods of a class or
     object."""
     kind: Any = value if issubclass(type(value), type) else type(value)
-    parts = [
+    parts: list[Any] = [
         value,
         *(one for base in filter(_is_users, kind.__mro__) for one in vars(base).values()),
     ]

@@ -1,4 +1,4 @@
-"""The back end for `django.tasks`, which needs a newer Python than the other tiers have."""
+"""The back end for `django.tasks`."""
 
 import asyncio
 import os
