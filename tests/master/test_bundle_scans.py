@@ -11,7 +11,7 @@ import zlib
 import pytest
 
 from titan.api.cache import ScanRequest
-from titan.errors import InvalidSpec
+from titan.errors import InvalidSpec, LimitExceeded
 from titan.master.blobs.scanning import BundleIndex
 from titan.pipeline_file.written_form import job_form
 from titan.project.bundle import bundle_files, bundle_project
@@ -163,3 +163,11 @@ def test_no_scan_claims_that_code_ignores_the_time_its_position_or_the_parameter
         False,
         False,
     )
+
+
+def test_a_header_that_claims_gigabytes_is_refused_unread():
+    header = tarfile.TarInfo("paxheader")
+    header.type, header.size = tarfile.XHDTYPE, 2**32
+    archive = io.BytesIO(header.tobuf(tarfile.GNU_FORMAT) + bytes(10_000))
+    with pytest.raises(LimitExceeded):
+        scan_bundle(archive, ScanRequest("", ("src",)))

@@ -11,7 +11,6 @@ or gzipped, are told apart by their first bytes.
 from __future__ import annotations
 
 import gzip
-import io
 import os
 import stat
 import tarfile
@@ -19,14 +18,14 @@ import time
 import zipfile
 import zlib
 from pathlib import Path, PurePosixPath
-from typing import IO, Final
+from typing import IO, Final, cast
 
-from titan.errors import UserError
+from titan.common.tar_headers import BoundedHeader
+from titan.errors import LimitExceeded, UserError
 from titan.exec.host.folded_names import FoldedNames
-from titan.limits import BUNDLE_FILES_MAX, BUNDLE_UNPACKED_BYTES_MAX, MIB
+from titan.limits import BUNDLE_FILES_MAX, BUNDLE_UNPACKED_BYTES_MAX
 
 _CHUNK_BYTES: Final = 256 * 1024
-_METADATA_BYTES_MAX: Final = 1 * MIB  # one tar header extension; the library reads it whole
 _LINK_CHARS_MAX: Final = 4096  # PATH_MAX
 NAME_BYTES_MAX: Final = 255  # NAME_MAX
 PATH_BYTES_MAX: Final = 3072  # leaves room for the folder it goes into
@@ -70,31 +69,15 @@ def unpack(
                 _unpack_zip(file, tree)
             elif head.startswith(_GZIP):
                 with gzip.open(file) as plain:
-                    _unpack_tar(_Frugal(plain), tree)
+                    _unpack_tar(cast("IO[bytes]", plain), tree)
             else:
-                _unpack_tar(_Frugal(file), tree)
+                _unpack_tar(file, tree)
+    except LimitExceeded as error:
+        raise ArchiveRefused(str(error)) from None
     except _DAMAGED as error:
         raise ArchiveRefused(f"the bundle is damaged: {error}") from None
     tree.finish_links()
     return tree.written_bytes
-
-
-class _Frugal(io.RawIOBase):
-    """A file that refuses to be read in huge pieces, which only a hostile header asks for."""
-
-    def __init__(self, inner: IO[bytes] | gzip.GzipFile) -> None:
-        self._inner = inner
-
-    def read(self, size: int = -1) -> bytes:
-        if size < 0 or size > _METADATA_BYTES_MAX:
-            raise ArchiveRefused(f"a header of the bundle claims {size} bytes")
-        return self._inner.read(size)
-
-    def seek(self, offset: int, whence: int = io.SEEK_SET) -> int:
-        return self._inner.seek(offset, whence)
-
-    def tell(self) -> int:
-        return self._inner.tell()
 
 
 class _Tree:
@@ -189,8 +172,8 @@ class _Tree:
                     raise ArchiveRefused(f"{name!r} goes through a link or a file") from None
 
 
-def _unpack_tar(file: _Frugal, tree: _Tree) -> None:
-    with tarfile.open(fileobj=file, mode="r:") as archive:
+def _unpack_tar(file: IO[bytes], tree: _Tree) -> None:
+    with tarfile.open(fileobj=file, mode="r:", tarinfo=BoundedHeader) as archive:
         for member in archive:
             if member.isdir():
                 tree.folder(member.name)

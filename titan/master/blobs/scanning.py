@@ -16,6 +16,7 @@ from collections.abc import Iterator
 from typing import IO, Final, NamedTuple, cast
 
 from titan.api.cache import BundleScan, ScanRequest
+from titan.common.tar_headers import BoundedHeader
 from titan.errors import LimitExceeded
 from titan.files.file_metadata import Listing
 from titan.files.fileset import GIT_MARKER
@@ -254,22 +255,11 @@ def _zip_members(archive: IO[bytes]) -> Iterator[_Member]:
 
 
 def _tar_members(archive: IO[bytes] | gzip.GzipFile) -> Iterator[_Member]:
-    with tarfile.open(fileobj=cast("IO[bytes]", _SmallReads(archive)), mode="r:") as packed:
+    with tarfile.open(
+        fileobj=cast("IO[bytes]", archive), mode="r:", tarinfo=BoundedHeader
+    ) as packed:
         for info in packed:
             content = packed.extractfile(info) if info.isreg() else None
             yield _Member(
                 posixpath.normpath(info.name), info.mode, info.size, info.linkname, content
             )
-
-
-class _SmallReads:
-    """`tarfile` reads an extended header in one piece, whatever size it claims."""
-
-    def __init__(self, inner: IO[bytes] | gzip.GzipFile) -> None:
-        self._inner = inner
-        self.seek, self.tell, self.seekable = inner.seek, inner.tell, inner.seekable
-
-    def read(self, size: int) -> bytes:
-        if not 0 <= size <= MIB:
-            raise LimitExceeded(f"a header of the bundle claims {size} bytes")
-        return self._inner.read(size)
