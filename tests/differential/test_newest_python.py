@@ -1,4 +1,4 @@
-"""A script that uses Python 3.15's lazy imports and sentinels gets its local results in calls."""
+"""A script gets its local results in calls with the lazy imports, sentinels and pools of Python 3.15."""
 
 import pytest
 
@@ -53,6 +53,34 @@ for one in (UNSET, NONE, dataclasses.MISSING):
     assert echo.submit(frozendict(a=one)).result()["a"] is one
 print(json.dumps(found))
 """
+POOLS = """
+import dataclasses
+from multiprocessing import Pool
+
+@dataclasses.dataclass
+class Box:
+    value: int
+
+def double(x):
+    return 2 * x
+
+@task
+def doubled(box):
+    return Box(double(box.value))
+
+@task
+def pooled():
+    with Pool(1) as pool:
+        return pool.map(double, [1, 2])
+
+def submitting(x):
+    with TitanExecutor() as pool:
+        return doubled.submit(Box(pool.submit(double, x).result())).result()
+
+if __name__ == "__main__":
+    with Pool(1) as pool:
+        print(json.dumps([pooled.submit().result(), pool.map(submitting, [3]) == [Box(12)]]))
+"""
 FACTORS = 'NONE = sentinel("NONE")\ndef triple(x):\n    return 3 * x\n'
 
 
@@ -70,3 +98,7 @@ async def test_lazy_imports_of_a_script_travel(shared, tmp_path):
 
 async def test_sentinels_keep_their_identity(shared, tmp_path):
     assert await run(shared, tmp_path, SENTINELS) == [[True, True, "<unset>", "UNSET"]] * 3
+
+
+async def test_a_pool_works_in_a_call_and_its_processes_can_submit(shared, tmp_path):
+    assert await run(shared, tmp_path, POOLS) == [[2, 4], True]

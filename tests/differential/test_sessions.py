@@ -394,7 +394,7 @@ with TitanExecutor(initializer=start, initargs=(whole, whole[1:])) as pool:
     head, tail = whole[:2], whole[1:]
     pool.submit(lambda: np.copyto(head, 1) or tail[0]).result()
     TitanClient().submit(task(serializer="cloudpickle")(lambda: whole[1] + tail[0])).result()
-with multiprocessing.Manager() as manager:
+with multiprocessing.get_context("fork").Manager() as manager:
     found.append(refusal(lambda: task(count).submit([manager.dict()]).result()))
     found.append(refusal(lambda: TitanExecutor(initializer=start, initargs=(1, manager.list()))))
 print(json.dumps(found))

@@ -18,12 +18,12 @@ print(os.path.basename(sys.executable), sys.orig_argv[0] == sys.executable)
 _MAIN: Final = r"""
 import sys
 main = sys.modules["__main__"]
-print(main.__dict__ is globals(), __name__, __doc__, __package__, __spec__, __cached__)
-print(type(__loader__).__name__, __loader__.name, __builtins__, __annotations__)
+print(main.__dict__ is globals(), __name__, __doc__, __package__, __spec__, list(globals()))
+print(type(__loader__).__name__, __loader__.name, __builtins__)
 print([name for name in dir() if name not in ("sys", "main")], list(globals())[:9])
 print(repr(main).replace(__file__, "FILE"))
 x: int = 3
-print(__annotations__)
+print(main.__annotations__)
 if __name__ == "__main__":
     print("as main")
 """

@@ -28,6 +28,7 @@ async def test_only_the_first_call_waits_for_a_download_that_fails(monkeypatch):
     first = asyncio.create_task(can_build())
     (await until(lambda: tries))[0].set_exception(NotPrepared("no network"))
     assert [await first, await can_build(), await can_build()] == [False] * 3
+    await until(lambda: tries[1:])
     assert len(tries) == 2
 
     tries[1].set_result(built)

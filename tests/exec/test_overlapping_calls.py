@@ -2,6 +2,7 @@
 
 from functools import partial
 
+import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -120,8 +121,12 @@ async def test_overlapping_calls_keep_their_logs_and_values_across_restarts(
         await calls.release(name)
     assert [await calls.value(2), await calls.value(3)] == [process, process]
     assert put_out(master, await result(master, 5)) == BIG
-    for attempt in range(1, 6):
-        assert master.result(attempt).log == b"before %d ***\nafter %d\n" % (attempt, attempt)
+    logs = {attempt: master.result(attempt).log for attempt in range(1, 6)}
+    if "image" in place[1]:  # Its Python is the system's, which may need another build of msgspec.
+        shared = b"titan: the process of this call and others printed:\n"
+        shared += b"titan: fetching msgspec==%s\n" % msgspec.__version__.encode()
+        logs = {attempt: log.removesuffix(shared) for attempt, log in logs.items()}
+    assert logs == {one: b"before %d ***\nafter %d\n" % (one, one) for one in logs}
     await until(lambda: not matching(running.data, "**/calls/*"))
     await running.stop()
 

@@ -20,11 +20,6 @@ from titan.errors import Unavailable
 from titan.limits import CALL_ERROR_BYTES_MAX
 from titan.sdk.call_failed import CallFailed, call_failed
 
-# From Python 3.14 on, an HTTPError warns unless its handler closes it.
-pytestmark = pytest.mark.filterwarnings(
-    "ignore:Implicitly cleaning up <.*HTTPError:ResourceWarning"
-)
-
 LOADED: list[str] = []
 
 

@@ -27,7 +27,8 @@ def _inside(data: bytes) -> Iterator[bytes]:
             yield zlib.decompressobj(form).decompress(view[start:])
     for text in set(_BASE64.findall(data)):
         for shift in range(4):  # What precedes it may look like base64 too.
-            yield base64.urlsafe_b64decode(text[shift:] + b"A" * (-(len(text) - shift) % 4))
+            standard = text[shift:].replace(b"-", b"+").replace(b"_", b"/")
+            yield base64.b64decode(standard + b"A" * (-len(standard) % 4))
 
 
 def layers_of(data: bytes) -> Iterator[bytes]:

@@ -21,6 +21,7 @@ _OF_THE_PROCESS: Final = {
     "Random": [("random", "_inst"), ("faker.generator", "random"), ("factory.random", "randgen")],
     "RandomState": [("numpy.random.mtrand", "_rand")],
     "MPContext": [("mpmath", "mp")],
+    "DefaultContext": [("multiprocessing.context", "_default_context")],  # `Pool` is its method
     "_Environ": [("os", "environ")],
 }
 _CACHED: Final[type] = type(functools.cache(id))

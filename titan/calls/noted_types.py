@@ -109,14 +109,14 @@ def zone_of(value: Any) -> str | None:
     zone = value.tzinfo
     if zone is None:
         return ""
-    if key := getattr(zone, "key", None):
+    package = type(zone).__module__.partition(".")[0]
+    if package != "dateutil" and (key := getattr(zone, "key", None)):
         return f"zoneinfo:{key}" if isinstance(value, datetime.time) else ""
     if type(zone) is datetime.timezone:
         name = zone.tzname(None)
         return (
             "" if name == datetime.timezone(zone.utcoffset(None)).tzname(None) else f"name:{name}"
         )
-    package = type(zone).__module__.partition(".")[0]
     # The sender's local zone has no name that the receiver could look up.
     if (package, type(zone).__name__) == ("dateutil", "tzlocal"):
         return ""

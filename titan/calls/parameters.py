@@ -97,9 +97,8 @@ def _owner_of(function: Callable[..., Any]) -> Any:
 def hints_of(function: Callable[..., Any]) -> dict[str, Any]:
     """The annotations as types; `Unknown` for each that names what is only there for type checkers."""
     with contextlib.suppress(Exception):  # expressions of the user's, which may raise anything
-        return {
-            name: evaluate_aliases(hint) for name, hint in typing.get_type_hints(function).items()
-        }
+        if own := typing.get_type_hints(function):  # A `Method` has only those of what it wraps.
+            return {name: evaluate_aliases(hint) for name, hint in own.items()}
     plain = inspect.unwrap(function)
     names = getattr(plain, "__globals__", {})
     hints: dict[str, Any] = {}

@@ -6,6 +6,7 @@ each copy as the imported class, and returns each imported class as the caller's
 
 from __future__ import annotations
 
+import functools
 import os
 import sys
 from collections.abc import Iterator, Mapping
@@ -37,12 +38,26 @@ def publish(kind: type) -> None:
     """In a call, a copy gets its name in `__main__`, where `pickle` looks for it."""
     if _is_in_call and kind.__module__ == "__main__" and kind.__qualname__.isidentifier():
         publish_as(kind.__qualname__, kind)
+        _fork_by_default()
 
 
 def publish_at_fork(function: FunctionType) -> None:
     """For a call's own process pool. One that spawns would hang on a name that its processes lack."""
     if _is_in_call and function.__module__ == "__main__" and function.__qualname__.isidentifier():
         _functions.setdefault(function.__qualname__, function)
+        _fork_by_default()
+
+
+@functools.cache
+def _fork_by_default() -> None:
+    """From Python 3.14, a pool's processes import the script, which a call by value does not have.
+
+    `set_start_method` would refuse the user's own choice afterwards.
+    """
+    if sys.version_info >= (3, 14) and sys.platform == "linux":
+        from multiprocessing import context, get_context
+
+        vars(context)["_default_context"]._default_context = get_context("fork")
 
 
 def _publish_functions() -> None:

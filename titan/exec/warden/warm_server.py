@@ -350,10 +350,12 @@ def make_main(path: str) -> None:
     main: Any = type(sys)("__main__")
     loader: Any = sys.modules["__main__"].__loader__
     main.__loader__ = type(loader)("__main__", path)
-    main.__annotations__ = {}
+    if sys.version_info < (3, 14):
+        main.__annotations__ = {}
     main.__builtins__ = sys.modules["builtins"]
     main.__file__ = path
-    main.__cached__ = None
+    if sys.version_info < (3, 15):
+        main.__cached__ = None
     sys.modules["__main__"] = main
 
 

@@ -51,6 +51,7 @@ from titan.sdk.graph.task import (
 )
 from titan.sdk.task.children import is_call
 from titan.sdk.task.context import attempt_id, identity, shared_by
+from titan.sdk.user_code import spawned_script
 from titan.sdk.user_code.projects import home_by_name
 
 # What a job needs to read the values of a task and import its module.
@@ -126,6 +127,7 @@ def sent_form(task: Task[..., Any]) -> Sent:
 
 
 def _derive_sent_form(task: Task[..., Any]) -> Sent:
+    spawned_script.rename()
     if task._key_origin is not None:
         shared, code = sent_form(task._key_origin)
         own = shared._for_key(task.task_options["key"])
@@ -504,9 +506,11 @@ def _bounded(iterables: Sequence[Any]) -> list[Any]:
     return [_items_now(one) if isinstance(one, Iterator) else one for one in iterables]
 
 
-def _items_now(items: Iterator[Any]) -> Iterable[Any]:
+def _items_now(items: Iterator[Any]) -> Any:
+    from titan.sdk.futures.endless import travelling
+
     if type(items) is itertools.repeat:
-        return items
+        return travelling(items)
     if type(items) not in (itertools.count, itertools.cycle):
         return [_as_it_is(one) for one in items]
     if any(one is items for one in _sent_iterators):
@@ -515,7 +519,7 @@ def _items_now(items: Iterator[Any]) -> Iterable[Any]:
             "it; use a new one, or map over the future's result()"
         )
     _sent_iterators.append(items)
-    return items
+    return travelling(items)
 
 
 def _as_it_is(item: Any) -> Any:

@@ -45,7 +45,7 @@ from titan.sdk.sending import upload_project
 from titan.sdk.task.call_order import current_order
 from titan.sdk.task.context import attempt_id
 from titan.sdk.task.folder import changed_project
-from titan.sdk.user_code import main_guard
+from titan.sdk.user_code import main_guard, spawned_script
 from titan.sdk.user_code.projects import FunctionHome, bundle_here, home_in_module, is_installed
 from titan.spec.isolation import needs_provisioning
 
@@ -91,6 +91,7 @@ class OpenRun:
         if labels and attempt_id(os.environ):
             raise UserError("labels: the calls would join this task's own run")
         main_guard.refuse_while_importing()
+        spawned_script.rename()
         connect = partial(runtime().connect, client)
         carrier = carrier_for(self._settings, connect=connect)
         self._sender = Sender(
