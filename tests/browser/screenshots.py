@@ -213,7 +213,7 @@ def palette_of(picture: Image.Image) -> Image.Image:
     """With the colours that occur most, each as it is; only the others move to the nearest of them.
 
     A cut by the median spends its palette on the greys of letters, and the few pixels of an accent lose."""
-    pixels = list(picture.getdata())
+    pixels = list(picture.get_flattened_data())
     counted = Counter(pixels).most_common()
     kept = [colour for colour, _ in counted[:COLOURS]]
     place = {colour: at for at, colour in enumerate(kept)}
