@@ -124,6 +124,7 @@ test-oldest: $(LIGHT) $(OLDEST)/bin/python
 	$(UV) pip install --python $(OLDEST)-venv --compile-bytecode -c $(OLDEST)-venv/constraints.txt \
 		-e '.[test]' mypy pandas polars pyarrow pydantic
 	$(OLDEST)-venv/bin/python -m compileall -q titan titan_sdk
+	$(BIN)/python -m tests.golden.pythons $(OLDEST)-venv/bin/python
 	TITAN_TEST_CLIENTS=$(abspath $(OLDEST))-venv/bin/python $(PYTEST) -n 0 tests/cluster/test_python_versions.py
 	$(call pytest_in,$(OLDEST)-venv) tests/spec/test_call_*.py tests/sdk/test_arrivals.py tests/sdk/test_functions.py \
 		tests/differential/test_classes.py tests/cluster/test_calls.py tests/smoke/test_commands.py \

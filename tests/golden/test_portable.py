@@ -213,3 +213,8 @@ def test_ordinary_urls_are_split_as_before(url: str) -> None:
     has_host = portable.has_host(found)
     with portable.legacy():
         assert (portable.split_url(url), portable.has_host(found)) == (found, has_host)
+
+
+def test_letters_that_unicode_17_has_changed_keep_their_case():
+    assert portable.upper("a\ua7d3\ua7d5 \ua7d2") == "A\ua7d3\ua7d5 \ua7d2"
+    assert portable.lower("AΣ\u0295 \u0295Σ \u0264") == "a\u03c3\u0295 \u0295ς \u0264"

@@ -28,6 +28,7 @@ _legacy: Final = ContextVar("legacy_text", default=False)
 is_legacy: Final = _legacy.get
 
 _RECASED: Final = "\u019b\u0264\U0001171e"  # older characters whose casing changed in Unicode 16
+_NEW_CAPITALS: Final = {0xA7D2: 0xA7D3, 0xA7D4: 0xA7D5}  # Unicode 17 gives them to older letters
 _DIGITS_MAX: Final = 640  # the lowest limit that PYTHONINTMAXSTRDIGITS can set
 _ESCAPE: Final = r"\\(?:u([0-9a-f]{4})|U(000[0-9a-f]{5})|\\)"
 _URL: Final = r"([A-Za-z][A-Za-z0-9+.-]*)://(?:([^/?#]*)@)?([^/?#]*)"
@@ -86,12 +87,20 @@ def mapped(convert: Callable[[str], str], text: str) -> str:
 
 def lower(text: str) -> str:
     """Replaces `str.lower`."""
-    return mapped(str.lower, text)
+    if "\u0295" not in text or is_legacy():
+        return mapped(str.lower, text)
+    # Unicode 17 takes this letter's case away, which decides the form of a sigma beside it. `mapped` has
+    # removed its stand-in from each part.
+    return mapped(
+        lambda part: part.replace("\u0295", "\u0264").lower().replace("\u0264", "\u0295"), text
+    )
 
 
 def upper(text: str) -> str:
     """Replaces `str.upper`."""
-    return mapped(str.upper, text)
+    if text.isascii() or is_legacy():
+        return text.upper()
+    return mapped(lambda part: part.upper().translate(_NEW_CAPITALS), text)
 
 
 def is_printable(text: str) -> bool:
