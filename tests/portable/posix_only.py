@@ -132,6 +132,7 @@ def take_away():
     fcntl.F_GETPATH, fcntl.F_FULLFSYNC, fcntl.fcntl = F_GETPATH, F_FULLFSYNC, _fcntl
     selectors.DefaultSelector = selectors.PollSelector
     del os.O_DIRECT
+    os.process_cpu_count = os.cpu_count  # Its version for Linux asks for the affinity.
     for module, prefixes in MISSING.items():
         for name in [name for name in vars(module) if name.startswith(tuple(prefixes.split()))]:
             delattr(module, name)
