@@ -127,6 +127,7 @@ class BlobKeeper:
         self._storage = storage
         self._is_current = is_current  # whether this master's state is what the cluster's is now
         self._catch_up = catch_up
+        self._may_delete = False  # see `_allow_deleting`
         self._fetching: dict[Digest, asyncio.Task[None]] = {}
         self._slots = asyncio.Semaphore(BLOBS_FETCHED_AT_ONCE)
         self._wanted: dict[Digest, None] = {}  # to be looked at: at most what the state has named
@@ -152,6 +153,7 @@ class BlobKeeper:
     async def offset(self, message: BlobOffset) -> BlobAt:
         """Return the offset from which this master needs a blob."""
         await self._replica.wait_applied(message.after, timeout_s=_APPLY_TIMEOUT_S)
+        self._spare([(message.digest, message.size)])
         offset = min(self.uploads.offset(message.digest), message.size)
         return BlobAt(
             offset=offset,
@@ -167,6 +169,7 @@ class BlobKeeper:
         `needs_proof`: the uploader must send the content even if it is stored here.
         """
         await self._replica.wait_applied(message.after, timeout_s=_APPLY_TIMEOUT_S)
+        self._spare(((message.digest, message.size), *message.more))
         if isinstance(channel, Channel) and (message.more or message.size > CHANNEL_WINDOW_BYTES):
             channel.widen(BLOB_WINDOW_BYTES)
         if message.more:
@@ -249,6 +252,7 @@ class BlobKeeper:
             after=self._replica.state.index,
         )
         blobs = ((digest, size), *more)
+        self._spare(blobs)
         missing = sum(one for _, one in blobs) - offset
         room = contextlib.nullcontext() if is_exempt else self._storage.uploading(missing)
         try:
@@ -270,6 +274,12 @@ class BlobKeeper:
         finally:
             growth.close()
         await self._publish_held(blobs, others, uploader)
+
+    def _spare(self, blobs: Iterable[tuple[Digest, int]]) -> None:
+        """Withdraw the deletion of files that an upload counts on. If it fails, a sweep finds them."""
+        for digest, _ in blobs:
+            if digest in self._wanted and self._is_unwanted(digest):
+                del self._wanted[digest]
 
     async def _publish_held(
         self, blobs: Sequence[tuple[Digest, int]], others: Sequence[str], uploader: str
@@ -543,7 +553,9 @@ class BlobKeeper:
                 sweep_at_s = loop.time() + BLOB_SWEEP_PERIOD_S
                 await self._sweep()
             deletes = any(map(self._is_unwanted, self._wanted))
-            for digest in tuple(self._wanted):
+            if deletes:
+                await self._allow_deleting()
+            for digest in filter(self._wanted.__contains__, tuple(self._wanted)):
                 del self._wanted[digest]  # first: it may change again meanwhile
                 if not await self._is_up_to_date(digest):
                     self._wanted[digest] = None
@@ -552,10 +564,19 @@ class BlobKeeper:
                     extra = BLOB_PACKS_PER_SWEEP if is_sweep else 0
                     await asyncio.to_thread(self.store.packs.compact, extra=extra)
 
+    async def _allow_deleting(self) -> None:
+        """Catch up once. A restart replays the end of blobs that later entries publish again."""
+        if not self._may_delete:
+            with contextlib.suppress(TitanError):
+                await self._catch_up()
+                self._may_delete = True
+
     async def _is_up_to_date(self, digest: Digest) -> bool:
         """Fetch or delete one; whether that is done with."""
         try:
             if self._is_unwanted(digest):
+                if not self._may_delete:
+                    return False
                 if not self.uploads.is_receiving(digest):
                     await asyncio.to_thread(self.store.delete, digest)
             elif not self.store.has(digest) and not self._in_bucket(digest):
