@@ -157,6 +157,25 @@ async def test_what_a_power_cut_has_emptied_is_fetched_again(
     assert blobs.offsets == [0, 0]
 
 
+async def test_a_bundle_that_arrives_during_its_removal_is_fetched_once(
+    tmp_path, blobs, monkeypatch
+):
+    digest = blobs.put("hello")
+    await read(cache_in(tmp_path, blobs), digest)
+    (tmp_path / "bundles" / digest / "files/f").chmod(0o600)
+    (tmp_path / "bundles" / digest / "files/f").write_bytes(b"")
+    cache = cache_in(tmp_path, blobs)
+    remove = cache._remove
+
+    async def remove_beside_another_job(damaged):
+        await remove(damaged)
+        assert await read(cache, digest) == "hello"
+
+    monkeypatch.setattr(cache, "_remove", remove_beside_another_job)
+    assert await read(cache, digest) == "hello"
+    assert blobs.offsets == [0, 0]
+
+
 async def test_what_somebody_has_removed_since_the_last_life_is_fetched_again(
     tmp_path: Path, blobs: Blobs
 ) -> None:

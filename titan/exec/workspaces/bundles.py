@@ -74,7 +74,7 @@ class BundleCache:
                 self._kept.drop(digest)
                 await self._remove(digest)
             self._unproven.pop(digest, None)
-            return is_whole
+            return digest in self._kept  # Another job may have fetched it during the removal.
 
     def look_again(self) -> None:
         """Folders may have been removed by somebody else."""
