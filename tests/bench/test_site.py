@@ -149,6 +149,12 @@ async def varied_site(site, monkeypatch):
     return site
 
 
+@pytest.fixture
+def no_findings(monkeypatch):
+    """The work for these depends on when the master last measured its storage and its lag."""
+    monkeypatch.setattr("titan.master.leader.problems.ClusterProblems.findings", lambda _: ())
+
+
 @types.coroutine
 def longest_step(work):
     """Await the coroutine, and return the most lines that it executed between two waits."""
@@ -243,12 +249,12 @@ async def test_every_query_and_leader_service_is_measured(varied_site):
     assert set(re.findall(r"class (\w+)\(LeaderService\)", source)) - measured == ABSENT_SERVICES
 
 
-async def test_no_step_grows_with_the_runs(varied_site):
+async def test_no_step_grows_with_the_runs(varied_site, no_findings):
     grow = partial(varied_site.add_runs, range(100, 900), sizes=1)
     await check_growth(varied_site, grow, rows=800, allowed={})
 
 
-async def test_only_the_listed_steps_grow_with_the_pipelines(varied_site):
+async def test_only_the_listed_steps_grow_with_the_pipelines(varied_site, no_findings):
     await varied_site.add_pipelines(range(2, 60))
     grow = partial(varied_site.add_pipelines, range(60, 310))
     await check_growth(varied_site, grow, rows=250, allowed=PER_PIPELINE)
@@ -283,10 +289,10 @@ def test_a_large_fleet_gives_the_reasons_that_a_search_of_all_workers_gives(monk
     assert sampled == views.read(world.state, query)
 
 
-async def test_a_deploy_a_firing_and_attention_read_no_other_pipeline(site, monkeypatch):
+async def test_a_deploy_a_firing_and_attention_read_no_other_pipeline(
+    site, monkeypatch, no_findings
+):
     monkeypatch.setattr(limits, "CALENDARS_PER_TURN", 2)
-    # The work for these findings depends on when the master last measured its storage and its lag.
-    monkeypatch.setattr("titan.master.leader.problems.ClusterProblems.findings", lambda _: ())
     state = site.term.state
 
     async def deploy():

@@ -95,7 +95,7 @@ def _dump_numpy(array: Any) -> Buffers:
     except ValueError:  # field names outside Latin-1 need a later version
         out = io.BytesIO()
         npy.write_array(out, array, version=(3, 0), allow_pickle=False)
-        whole = out.getbuffer()
+        whole = memoryview(out.getvalue())
         start = _data_at(whole)
         return Buffers(_with_alignment(bytes(whole[:start]), dtype), whole[start:])
     data = array.reshape(-1, order="A").view("u1") if array.nbytes else b""
@@ -263,7 +263,7 @@ def _dump_polars(frame: Any) -> Buffers:
 def _polars_stream(frame: Any) -> memoryview:
     out = io.BytesIO()
     frame.write_ipc_stream(out)
-    return out.getbuffer()
+    return memoryview(out.getvalue())
 
 
 def _load_polars(data: memoryview) -> Any:

@@ -43,7 +43,7 @@ def by_name(value: Any) -> Any:
     kind = type(value)
     if markers.is_bare(value) and (marker := _of_marker(value)):
         return marker
-    if kind is markers.SENTINEL:
+    if kind.__name__ == "sentinel" and kind.__module__ == "builtins":
         return markers.reduced_sentinel(value)
     if is_graph_with_memory(value):
         raise TypeError(

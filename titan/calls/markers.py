@@ -23,7 +23,7 @@ _OF_A_MARKER: Final = frozenset((
     *CLASS_ATTRIBUTES, "__firstlineno__", "__static_attributes__", "__repr__", "__str__", "__bool__",
 ))  # fmt: skip
 _reconstructor: Final = vars(copyreg)["_reconstructor"]
-SENTINEL: Final[Any] = getattr(builtins, "sentinel", None)  # from Python 3.15
+_SENTINEL: Final[Any] = getattr(builtins, "sentinel", None)  # from Python 3.15
 
 Token = tuple[str, int]  # a global of the script, and how many other markers it has held before
 _of_script: Final[dict[Token, object]] = {}
@@ -109,7 +109,7 @@ def reduced_sentinel(value: Any) -> Any:
 
 
 def script_sentinel(token: Token, name: str, text: str) -> object:
-    new = SENTINEL(name, repr=text)
+    new = _SENTINEL(name, repr=text)
     new.__module__ = "__main__"
     return _known_or(new, token)
 
@@ -127,7 +127,7 @@ def _known_or(new: object, state: Token) -> Any:
     imported = vars(sys.modules.get(SCRIPT_MODULE, sys)).get(state[0]) if not state[1] else None
     own = _script_globals().get(state[0]) if state not in _of_script and not state[1] else None
     for one in (imported, _of_script.get(state), own):
-        if type(one) is kind and (kind is SENTINEL or is_bare(one)):
+        if type(one) is kind and (kind is _SENTINEL or is_bare(one)):
             break
     else:
         one = new
