@@ -16,6 +16,8 @@ MAKERS = {
     "fractions": lambda: count(Fraction(1, 3), Fraction(-1, 7)),
     "large": lambda: count(2**70),
     "cycle": lambda: cycle("abc"),
+    "cycle without an end": lambda: cycle(count(5)),
+    "cycle of a repeat": lambda: cycle(repeat("a", 2)),
     "empty": lambda: cycle([]),
 }
 

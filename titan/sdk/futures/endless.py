@@ -10,9 +10,11 @@ import itertools
 import operator
 import sys
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, Final
 
 from titan.calls.object_copies import Calling
+
+_KINDS: Final = (itertools.repeat, itertools.count, itertools.cycle)
 
 
 def travelling(items: Iterator[Any]) -> Any:
@@ -26,5 +28,7 @@ def travelling(items: Iterator[Any]) -> Any:
     if type(items) is itertools.count:
         return Calling(itertools.count, next(items), held[-1])
     *source, seen = held  # It drops its source after the first round.
-    one_round = [*source[0], *seen] if source else list(itertools.islice(items, len(seen)))
-    return Calling(itertools.cycle, one_round)
+    if not source:
+        return Calling(itertools.cycle, list(itertools.islice(items, len(seen))))
+    rest = travelling(source[0]) if type(source[0]) in _KINDS else source[0]
+    return Calling(itertools.cycle, Calling(itertools.chain, rest, list(seen)))
