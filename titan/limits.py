@@ -73,6 +73,7 @@ PROJECT_PACK_TRIES_MAX: Final = 5  # while files shrink or vanish; a writer may 
 PROJECT_LINK_WATCHES_MAX: Final = 10_000  # files: each takes one of the user's inotify watches
 GRAPH_PROJECTS_MAX: Final = 200  # versions that one graph's calls get; each may hold an open file
 PROJECT_CHANGES_QUIET_MAX: Final = 10  # more suggest that a program writes output into its project
+TAR_HEADER_BYTES_MAX: Final = 1 * MIB  # an extended header, which `tarfile` holds in memory
 BUNDLE_UNPACKED_BYTES_MAX: Final = 2048 * MIB  # refuses archive bombs
 
 # --- state ---------------------------------------------------------------------------------

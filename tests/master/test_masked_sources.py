@@ -1,11 +1,14 @@
 """Viewers cannot read the password of a trigger in the pipeline's source."""
 
+import gzip
+import tarfile
+
 import aiohttp
 import pytest
 
 from tests.cluster.test_safe_cluster import Machines
-from titan.errors import AccessDenied
-from titan.master.http.sources import masked_file, masked_text
+from titan.errors import AccessDenied, LimitExceeded
+from titan.master.http.sources import _read_entries, masked_file, masked_text
 from titan.sdk import AsyncClient
 from titan.security.roots import trusting
 
@@ -71,3 +74,11 @@ async def test_only_those_who_can_submit_get_the_exact_source(machines, tmp_path
         for digest in (saved.bundle, saved.digests[-1]):
             with pytest.raises(AccessDenied, match="viewers can read"):
                 await viewer._download(digest, len, offset=0, length=0)
+
+
+def test_a_header_that_claims_gigabytes_is_refused_unread():
+    header = tarfile.TarInfo("paxheader")
+    header.type, header.size = tarfile.XHDTYPE, 2**32
+    bundle = gzip.compress(header.tobuf(tarfile.GNU_FORMAT) + bytes(10_000))
+    with pytest.raises(LimitExceeded):
+        _read_entries(bundle, {}, lambda _, content: content)

@@ -6,9 +6,8 @@ import tarfile
 from typing import Any, Final
 
 from titan.errors import LimitExceeded
-from titan.limits import MIB
+from titan.limits import TAR_HEADER_BYTES_MAX
 
-_BYTES_MAX: Final = 1 * MIB
 _EXTENDED: Final = (
     *(tarfile.GNUTYPE_LONGNAME, tarfile.GNUTYPE_LONGLINK),
     *(tarfile.XHDTYPE, tarfile.XGLTYPE, tarfile.SOLARIS_XHDTYPE),
@@ -19,6 +18,6 @@ class BoundedHeader(tarfile.TarInfo):
     """For the option `tarinfo`. Reading a larger header raises `LimitExceeded`."""
 
     def _proc_member(self, archive: tarfile.TarFile) -> Any:  # `tarfile` offers it to subclasses
-        if self.type in _EXTENDED and not 0 <= self.size <= _BYTES_MAX:
+        if self.type in _EXTENDED and not 0 <= self.size <= TAR_HEADER_BYTES_MAX:
             raise LimitExceeded(f"a header of the bundle claims {self.size} bytes")
         return super()._proc_member(archive)  # type: ignore[misc]

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from titan.common.tar_headers import BoundedHeader
 from titan.errors import UserError
 from titan.project import import_roots
 from titan.project.bundle import Bundle, bundle_files, bundle_project
@@ -35,7 +36,7 @@ class StoredProject(NamedTuple):
         links: dict[str, str] = {}
         extras: dict[str, Path | bytes] = {}
         try:
-            with tarfile.open(archive) as tar:
+            with tarfile.open(archive, tarinfo=BoundedHeader) as tar:
                 listing = (
                     tar.extractfile(EXTERNAL_LIST) if EXTERNAL_LIST in tar.getnames() else None
                 )

@@ -21,6 +21,7 @@ import msgspec
 
 from titan.api.pipelines import GetPipeline, PipelineView
 from titan.api.rules import Can
+from titan.common.tar_headers import BoundedHeader
 from titan.errors import Conflict, LimitExceeded, NotFound, UserError
 from titan.files.file_metadata import touched
 from titan.files.text_files import NotText, text_of
@@ -367,7 +368,9 @@ def _members(data: bytes) -> Iterator[_Member]:
     stream: IO[bytes] = io.BytesIO(data)
     if data[:2] == b"\x1f\x8b":
         stream = cast(IO[bytes], gzip.GzipFile(fileobj=stream))
-    with tarfile.open(fileobj=stream, mode="r|", encoding="utf-8") as archive:
+    with tarfile.open(
+        fileobj=stream, mode="r|", encoding="utf-8", tarinfo=BoundedHeader
+    ) as archive:
         for info in archive:
             yield _Member(archive, info)
 
