@@ -69,7 +69,7 @@ _UNDONE: Final = UNDOING_ENTRY + "!"  # the attempt that made such a call while 
 _MAIN, _BESIDE = b"m", b"b"  # how the value of an effect begins. Without one, it is only known
 _HINT: Final = (
     "get times, random values and data that may change from a step, or give the step a key; "
-    "if the version of Python has changed, rerun it on the earlier one; "
+    "if the version of Python has changed, put the earlier one on the worker's PATH; "
     "`titan rerun --start-over` runs all steps again"
 )
 UNDONE: Final = "its answer to an error may have undone calls with after=[], which never run again"

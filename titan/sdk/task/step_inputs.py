@@ -27,6 +27,7 @@ from titan.calls.variables import variables_of
 from titan.limits import STEP_INPUT_DIGESTS_MAX
 from titan.sdk.fingerprint import Walk, digest, is_importable, name_of, of_whole_content
 from titan.sdk.task.files.places import Move, to_labels
+from titan.sdk.task.other_pythons import Compiled, Translation
 from titan.sdk.task.step_columns import SCALARS, Columns
 from titan.sdk.user_code.projects import is_installed
 from titan.spec.call_values import CannotTravel
@@ -124,8 +125,13 @@ class StepInputs:
             self._roots.append(work)
         parts = [walk.value(one) for one in self._roots]
         self.digest = digest(*parts) if parts else b""
-        self.opaque = walk.opaque
+        self.opaque, self.lambdas = walk.opaque, walk.lambdas
         self._before, self._tables = walk.owners, walk.tables
+
+    def digest_with(self, translation: Translation) -> bytes:
+        """Return the `digest` of a Python that compiles the `lambdas` like this."""
+        walk = _TranslatingWalk(translation)
+        return digest(*map(walk.value, self._roots))
 
     def note_changes(self) -> None:
         """Call this when the step's function has ended."""
@@ -327,6 +333,7 @@ class _Walk:
         self.tables = set(tables)  # the fingerprints of those that the pass before the step has met
         self._is_in_table = self._has_cycle = False
         self.opaque: list[object] = []  # the objects whose state the digest may not cover
+        self.lambdas: list[types.CodeType] = []  # whose bytecode the digest covers
         self.owners: dict[int, tuple[object, _Digests]] = {}
         self._before = before
         self._scalar = Walk().content
@@ -438,12 +445,15 @@ class _Walk:
         if isinstance(value, types.CodeType):
             return [value.co_code, self.value((value.co_consts, value.co_names))]
         if isinstance(value, types.FunctionType):
-            return [name_of(value).encode(), *self._captured(value)]
+            return [self._name(value).encode(), *self._captured(value)]
         if isinstance(value, types.MethodDescriptorType) or (
             callable(value) and is_importable(value)
         ):
             return [name_of(value).encode()]
         return []
+
+    def _name(self, function: types.FunctionType) -> str:
+        return name_of(function)
 
     def _captured(self, function: types.FunctionType) -> Iterable[bytes]:
         """A lambda at the top level of a script captures its loop variables as globals."""
@@ -457,6 +467,7 @@ class _Walk:
         for name, cell in zip(code.co_freevars, function.__closure__ or (), strict=True):
             yield self.variables(cell, {"": used.pop(name, None)})
         if code.co_name == "<lambda>":
+            self.lambdas.append(code)
             yield self.value(code)
             yield self.variables(function.__globals__, used)
 
@@ -519,6 +530,27 @@ class _Walk:
         return digest(
             *(name.encode() + b"=" + one for name, one in found.items() if one != _ABSENT)
         )
+
+
+class _TranslatingWalk(_Walk):
+    """Sees the lambdas as another Python does. No remembered table holds a function."""
+
+    def __init__(self, translation: Translation) -> None:
+        super().__init__({})
+        self._translation = translation
+
+    def value(self, value: Any) -> bytes:
+        if type(value) is types.CodeType:
+            value = self._translation.get(value, value)
+        if type(value) is not Compiled:
+            return super().value(value)
+        kind = name_of(types.CodeType).encode()
+        return digest(kind, value.code, self.value((value.constants, value.names)))
+
+    def _name(self, function: types.FunctionType) -> str:
+        name, code = name_of(function), function.__code__
+        other = self._translation.get(code)
+        return name.replace(code.co_qualname, other.qualname) if other else name
 
 
 class _AgentWalk(_Walk):

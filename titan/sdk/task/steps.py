@@ -15,6 +15,7 @@ import functools
 import hashlib
 import inspect
 import os
+import re
 import sys
 import textwrap
 import threading
@@ -61,6 +62,7 @@ from titan.limits import (
     STEPS_PER_JOB_MAX,
 )
 from titan.sdk.fingerprint import digest, name_of, of_data
+from titan.sdk.runtime import default_link
 from titan.sdk.task.branches import Branch, current_branch
 from titan.sdk.task.call_order import CallOrder, current_order, moved, note_if_refusal
 from titan.sdk.task.catching_up import catch_up, hold_while, recall_awaited
@@ -76,6 +78,7 @@ from titan.sdk.task.equal_steps import EqualSteps, Match
 from titan.sdk.task.files.declared import DeclaredFiles, WithFiles, declared_paths
 from titan.sdk.task.files.places import to_labels
 from titan.sdk.task.history import History, how_to_go_back
+from titan.sdk.task.other_pythons import EarlierKeys, normalized_sources, note_version
 from titan.sdk.task.own_secrets import OwnSecrets
 from titan.sdk.task.step_effects import Effects, unreplayable
 from titan.sdk.task.step_inputs import InputsKey, StepInputs
@@ -97,6 +100,7 @@ _DOING: ContextVar[Doing | None] = ContextVar("the step that this code is part o
 _KEY_CHARS: Final = 24
 _KEYED: Final = "step key"  # no parameter has this name
 _NODE_FILES: Final = "files "  # in the history, before the keys of a graph call and a step in it
+_INLINED: Final = re.compile(r"<(list|set|dict)comp>\.")  # in names only before Python 3.12
 _INLINE_BYTES_MAX: Final = STEPS_BYTES_PER_JOB_MAX // 2  # the task's waits are recorded beside them
 
 
@@ -321,6 +325,7 @@ class Steps:
         self._asked: Counter[str] = Counter() if asked is None else asked
         self._numbering = threading.Lock()
         self._equal_steps: EqualSteps | None = None
+        self._earlier_keys: EarlierKeys | None = None
         self._unclaimed: dict[str, dict[str, str]] = {}  # name and arguments → key → function
         self.files = DeclaredFiles()
         self._restored_early: set[str] = set()  # see `restore_files_of_nodes`
@@ -371,7 +376,7 @@ class Steps:
         same = digest(above.encode(), *call).hex()[:_KEY_CHARS]
         bare = digest(around.plain_key.encode() if around else b"", *plain).hex()[:_KEY_CHARS]
         if inputs.digest:
-            same += f".{inputs.digest.hex()[:_KEY_CHARS]}"
+            same = self._with_inputs(same, inputs)
         with self._numbering:
             self._asked.update({same, bare})
             key, plain_key = f"{same}-{self._asked[same]}", f"{bare}-{self._asked[bare]}"
@@ -395,6 +400,27 @@ class Steps:
             if is_replayed and not doing.is_in_node and not order.history.is_in_child():
                 doing.turn_key = f"{key}{INSIDE}{above}" if above else key
         return doing
+
+    def _with_inputs(self, call: str, inputs: StepInputs) -> str:
+        """Add the inputs to the digest of a call, as the Python of an earlier attempt has."""
+
+        def joined(found: bytes) -> str:
+            return f"{call}.{found.hex()[:_KEY_CHARS]}"
+
+        if not inputs.lambdas or (order := current_order()) is None:
+            return joined(inputs.digest)
+        history = order.loaded_history()
+        note_version(history, is_first=self._me.number == 1)
+        if self._earlier_keys is None:
+            if (known := self._known) is None:  # Its own cluster may belong to the calling loop.
+                known = (link := default_link()).call(self._all(link.cluster))
+            with self._numbering:
+                self._earlier_keys = self._earlier_keys or EarlierKeys(history, known)
+        return self._earlier_keys.find(
+            joined(inputs.digest),
+            lambdas=inputs.lambdas,
+            key_with=lambda translation: joined(inputs.digest_with(translation)),
+        )
 
     def _match(self, same: str, opaque: Sequence[object], *, name: str) -> Match | None:
         """Number a step by its opaque inputs. Return None if it is numbered in order."""
@@ -645,11 +671,11 @@ class Steps:
             self._secrets = OwnSecrets({})
         return self._secrets
 
-    async def _all(self) -> dict[str, StepValue]:
+    async def _all(self, cluster: Cluster | None = None) -> dict[str, StepValue]:
         if self._known is None:
             found: dict[str, StepValue] = {}
             query = GetStepValues(run=RunId(self._me.run), job=JobId(self._me.job))
-            while page := await self._cluster.read(query, list[StepValue]):
+            while page := await (cluster or self._cluster).read(query, list[StepValue]):
                 found.update((step.key, step) for step in page)
                 query = msgspec.structs.replace(query, after=page[-1].key)
             for step in found.values():
@@ -777,9 +803,12 @@ def _awaited(hint: Any) -> Any:
 def _refuse_changed(doing: Doing, *, made_by: str) -> None:
     name_before, _, source_before = made_by.partition("@")
     name, _, source = _label(doing.work).partition("@")
-    if name != name_before:
+    if name != name_before and _INLINED.sub("", name) != _INLINED.sub("", name_before):
         why = f"but now calls {name}"
     elif source and source_before and source != source_before and not doing.has_kept_steps:
+        code = inspect.unwrap(doing.work).__code__
+        if f"@{source_before}" in map(_mark, normalized_sources(_source_of(code))):
+            return
         why = "whose code has changed since"
     else:
         return
@@ -812,7 +841,14 @@ def _source_mark(code: CodeType) -> str:
     if code.co_name == "<lambda>" or is_installed(Path(code.co_filename).resolve()):
         return ""
     try:
-        source = ast.unparse(syntax_trees.parse(textwrap.dedent(inspect.getsource(code))))
+        return _mark(ast.unparse(syntax_trees.parse(_source_of(code))))
     except (OSError, SyntaxError):
         return ""
+
+
+def _source_of(code: CodeType) -> str:
+    return textwrap.dedent(inspect.getsource(code))
+
+
+def _mark(source: str) -> str:
     return "@" + digest(source.encode()).hex()[:8]

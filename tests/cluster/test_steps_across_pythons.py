@@ -1,0 +1,165 @@
+"""A task replays its steps after its Python has changed, and repeats none.
+
+`TITAN_TEST_CLIENTS` lists the earlier Pythons, as in `make test-oldest`. Without it, `python -O` stands in
+for one, since it compiles a lambda that names `__debug__` differently.
+"""
+
+import os
+import sys
+
+import pytest
+
+from tests.cluster.cluster import titan
+from tests.cluster.test_python_versions import minor_of
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
+
+EARLIER = os.environ.get("TITAN_TEST_CLIENTS", "").split() or [f"{sys.executable} -O"]
+PROGRAM = """
+import asyncio, dataclasses, datetime, decimal, enum, os, pathlib, sys, uuid
+from titan.sdk import step
+from titan.sdk.task import other_pythons, steps
+
+IS_FIRST = sys.flags.bytes_warning
+RATE = 3
+if sys.flags.optimize:
+    other_pythons.VERSION = "python3.11"
+if IS_FIRST and "unrecorded" in sys.argv:  # as 0.6.0
+    steps.note_version = lambda *_, **__: None
+
+class Size(enum.Enum):
+    LARGE = 1
+
+@dataclasses.dataclass
+class Order:
+    size: Size
+    parts: tuple
+
+class Basket:
+    def __init__(self, order):
+        self.order, self.sizes = order, {Size.LARGE}
+
+def effect(value, _):
+    with open(os.environ["EFFECTS"], "a") as file:
+        file.write(f"{value}\\n")
+    return value
+
+def stop():
+    if IS_FIRST:
+        os._exit(1)
+
+def apply(function):
+    return function(2)
+
+def greet(person):
+    return effect(f"hello {person['name']}", None)
+
+def values():
+    found = [step("price", lambda: effect(item * RATE, __debug__)) for item in (1, 2, 2)]
+    left, right = lambda: effect("left", __debug__), lambda: effect("right", __debug__)
+    sides = [step("side", one) for one in ((left, right) if IS_FIRST else (right, left))]
+    found += sorted(sides) + [sides[0]]
+    found += [step("sum", lambda: effect(sum(n for n in range(5) if n in {1, 4}), __debug__))]
+    found += [step("argument", apply, lambda n: effect(n * 10, __debug__))]
+    found += [step("named", greet, {"name": "Ann"})]
+    parts = pathlib.Path("a"), decimal.Decimal("1.5"), datetime.date(2020, 1, 2), uuid.UUID(int=7)
+    basket = Basket(Order(Size.LARGE, parts))
+    found += [step("basket", lambda order, size: effect(len(basket.sizes), 0), basket.order, Size.LARGE)]
+    stop()
+    return found + [step("price", lambda: effect("new", __debug__))]
+
+def nested():
+    def order():
+        paid = step("pay", lambda: effect("paid", __debug__))
+        stop()
+        return paid
+    return step("order", lambda: (order(), __debug__)[0])
+
+def caught():
+    try:
+        step("charge", lambda: 1 / effect(0, __debug__))
+    except ZeroDivisionError:
+        step("refund", lambda: effect("refunded", __debug__))
+    stop()
+    return "handled"
+
+def awaited():
+    async def send(number, sign):
+        return effect(sign(number), None)
+    async def main():
+        calls = (step("send", send, n, lambda m: (-m, __debug__)[0]) for n in (1, 2))
+        return await asyncio.gather(*calls)
+    found = asyncio.run(main())
+    stop()
+    return found
+
+def changed():
+    amount = 1 if IS_FIRST else 2
+    step("pay", lambda: effect(amount, __debug__))
+    stop()
+
+print("result:", globals()[sys.argv[1]]())
+"""
+
+
+@pytest.fixture(params=EARLIER, ids=map(str, range(len(EARLIER))))
+def run(request, shared, tmp_path, monkeypatch):
+    monkeypatch.setenv("TITAN_MASTERS", shared.addresses[0])
+    project, programs, shims = tmp_path / "project", tmp_path / "bin", tmp_path / "shims"
+    effects = tmp_path / "effects"
+    for folder in project, programs, shims:
+        folder.mkdir()
+    (project / "main.py").write_text(PROGRAM)
+    version = "python3.11" if "-O" in request.param else f"python3.{minor_of(request.param)}"
+    for folder, command in (programs, request.param), (shims, "/bin/false"):
+        (folder / version).write_text(f'#!/bin/sh\nexec {command} "$@"\n')
+        (folder / version).chmod(0o755)
+
+    async def outcome(case, *, is_kept=True):
+        path = f"{shims}:{programs}" if is_kept else shims
+        first = f"{programs}/{version} -b main.py {case}"
+        later = f"PATH={path} {sys.executable} main.py {case}"
+        command = f"if [ -e {effects} ]; then {later}; else {first}; fi"
+        options = "--detach", "--retries", "1", "--env", f"EFFECTS={effects}"
+        code, out, err = await titan("run", *options, "--", "sh", "-c", command, cwd=project)
+        assert code == 0, out + err
+        view = await shared.wait_over((await shared.client.runs.list())[0].id, timeout_s=120)
+        [job] = await shared.client.list_jobs(view.id)
+        assert job.attempts == 2
+        log = await shared.client.jobs.logs(view.id, job.id)
+        return view.state, sorted(effects.read_text().splitlines()), log
+
+    return outcome
+
+
+@pytest.mark.parametrize(
+    ("case", "result", "effects"),
+    [
+        (
+            "values",
+            [3, 6, 6, "left", "right", "right", 5, 20, "hello Ann", 1, "new"],
+            ["1", "20", "3", "5", "6", "6", "hello Ann", "left", "new", "right"],
+        ),
+        ("nested", "paid", ["paid"]),
+        ("nested unrecorded", "paid", ["paid"]),
+        ("caught", "handled", ["0", "refunded"]),
+        ("awaited", [-1, -2], ["-1", "-2"]),
+    ],
+    ids=["values", "nested", "unrecorded", "caught", "awaited"],
+)
+async def test_each_lambda_finds_its_own_record(run, case, result, effects):
+    state, done, log = await run(case)
+    assert (state, done) == ("COMPLETED", effects), log
+    assert f"result: {result}\n" in log
+
+
+async def test_a_lambda_with_other_values_gets_no_record(run):
+    state, done, log = await run("changed")
+    assert (state, done) == ("FAILED", ["1"])
+    assert "cannot be replayed" in log
+
+
+async def test_without_the_earlier_python_the_task_fails_and_names_the_cause(run):
+    state, done, log = await run("nested", is_kept=False)
+    assert (state, done) == ("FAILED", ["paid"])
+    assert "with lambdas on python3.1" in log
