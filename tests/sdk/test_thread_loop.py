@@ -2,6 +2,8 @@
 
 import asyncio
 import signal
+import subprocess
+import sys
 import threading
 
 import pytest
@@ -27,3 +29,20 @@ def test_an_interrupt_is_not_replaced_by_an_error_of_the_source():
     finally:
         signal.signal(signal.SIGUSR1, before)
         loop.close(asyncio.sleep(0.2))
+
+
+LATE_CLIENT = """
+import atexit
+
+@atexit.register
+def report():
+    global client
+    from titan.sdk import TitanClient
+    client = TitanClient("127.0.0.1:1")
+"""
+
+
+def test_a_client_that_an_exit_handler_creates_ends_silently():
+    argv = [sys.executable, "-c", LATE_CLIENT]
+    done = subprocess.run(argv, capture_output=True, text=True, timeout=60, check=True)
+    assert done.stderr == ""

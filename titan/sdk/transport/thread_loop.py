@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 import threading
 from collections.abc import AsyncIterator, Coroutine, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -93,7 +94,7 @@ class ThreadLoop:
 
         Waits for the end, unless a garbage collector calls this in the very thread that is to end.
         """
-        if self._is_closing:
+        if self._is_closing or sys.is_finalizing():  # Python has then stopped the thread.
             last.close()
             return
         self._is_closing = True
