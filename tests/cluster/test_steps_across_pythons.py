@@ -1,4 +1,4 @@
-"""A task replays its steps after its Python has changed, and repeats none.
+"""A task replays its steps and calls after its Python has changed, and repeats none.
 
 `TITAN_TEST_CLIENTS` lists the earlier Pythons, as in `make test-oldest`. Without it, `python -O` stands in
 for one, since it compiles a lambda that names `__debug__` differently.
@@ -17,15 +17,19 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 EARLIER = os.environ.get("TITAN_TEST_CLIENTS", "").split() or [f"{sys.executable} -O"]
 PROGRAM = """
 import asyncio, dataclasses, datetime, decimal, enum, os, pathlib, sys, uuid
+from concurrent.futures import ThreadPoolExecutor
+from titan.calls import by_value
 from titan.sdk import step
-from titan.sdk.task import other_pythons, steps
+from titan.sdk.task import history, used_pythons
 
 IS_FIRST = sys.flags.bytes_warning
-RATE = 3
+IS_REAL = "stand-in" not in sys.argv  # A worker would refuse code with a false version.
+RATE, EFFECTS = 3, os.environ["EFFECTS"]
 if sys.flags.optimize:
-    other_pythons.VERSION = "python3.11"
+    used_pythons.VERSION, by_value.INVOKE = "3.11", "a call of cpython 3.11"
 if IS_FIRST and "unrecorded" in sys.argv:  # as 0.6.0
-    steps.note_version = lambda *_, **__: None
+    used_pythons.UsedPythons.note_own = lambda _: None
+    history.scripts.new_tag = str
 
 class Size(enum.Enum):
     LARGE = 1
@@ -40,7 +44,7 @@ class Basket:
         self.order, self.sizes = order, {Size.LARGE}
 
 def effect(value, _):
-    with open(os.environ["EFFECTS"], "a") as file:
+    with open(EFFECTS, "a") as file:
         file.write(f"{value}\\n")
     return value
 
@@ -87,11 +91,39 @@ def awaited():
     async def send(number, sign):
         return effect(sign(number), None)
     async def main():
-        calls = (step("send", send, n, lambda m: (-m, __debug__)[0]) for n in (1, 2))
+        calls = [step("send", send, n, lambda m: (-m, __debug__)[0]) for n in (1, 2)]
         return await asyncio.gather(*calls)
     found = asyncio.run(main())
     stop()
     return found
+
+def loop():
+    for n in 1, 2:
+        step("send", lambda: effect(n, __debug__))
+    stop()
+
+def threads():
+    with ThreadPoolExecutor(2) as pool:
+        found = list(pool.map(lambda n: step("send", lambda: effect(n, __debug__)), (1, 2)))
+    stop()
+    return found
+
+def in_threads(submit):
+    step("begin", int)
+    with ThreadPoolExecutor(2) as pool:
+        found = list(pool.map(lambda value: submit(value).result(), ("a", "b", "b")))
+    step("end", int)
+    stop()
+    return found
+
+def calls():
+    from work import record
+    return in_threads(lambda value: record.submit(value, EFFECTS)) + [record.submit("b", EFFECTS).result()]
+
+def code():
+    from work import record
+    argument = (lambda: 1) if IS_REAL else __debug__
+    return in_threads(lambda value: record.submit(value, EFFECTS, argument))
 
 def changed():
     amount = 1 if IS_FIRST else 2
@@ -99,6 +131,15 @@ def changed():
     stop()
 
 print("result:", globals()[sys.argv[1]]())
+"""
+WORK = """
+from titan.sdk import task
+
+@task
+def record(value, effects, *_):
+    with open(effects, "a") as file:
+        file.write(f"{value}\\n")
+    return value
 """
 
 
@@ -110,12 +151,14 @@ def run(request, shared, tmp_path, monkeypatch):
     for folder in project, programs, shims:
         folder.mkdir()
     (project / "main.py").write_text(PROGRAM)
+    (project / "work.py").write_text(WORK)
     version = "python3.11" if "-O" in request.param else f"python3.{minor_of(request.param)}"
     for folder, command in (programs, request.param), (shims, "/bin/false"):
         (folder / version).write_text(f'#!/bin/sh\nexec {command} "$@"\n')
         (folder / version).chmod(0o755)
 
     async def outcome(case, *, is_kept=True):
+        case += " stand-in" if "-O" in request.param else ""
         path = f"{shims}:{programs}" if is_kept else shims
         first = f"{programs}/{version} -b main.py {case}"
         later = f"PATH={path} {sys.executable} main.py {case}"
@@ -124,7 +167,7 @@ def run(request, shared, tmp_path, monkeypatch):
         code, out, err = await titan("run", *options, "--", "sh", "-c", command, cwd=project)
         assert code == 0, out + err
         view = await shared.wait_over((await shared.client.runs.list())[0].id, timeout_s=120)
-        [job] = await shared.client.list_jobs(view.id)
+        job, *_ = await shared.client.list_jobs(view.id)
         assert job.attempts == 2
         log = await shared.client.jobs.logs(view.id, job.id)
         return view.state, sorted(effects.read_text().splitlines()), log
@@ -144,10 +187,12 @@ def run(request, shared, tmp_path, monkeypatch):
         ("nested unrecorded", "paid", ["paid"]),
         ("caught", "handled", ["0", "refunded"]),
         ("awaited", [-1, -2], ["-1", "-2"]),
+        ("calls", ["a", "b", "b", "b"], ["a", "b", "b", "b"]),
+        ("calls unrecorded", ["a", "b", "b", "b"], ["a", "b", "b", "b"]),
     ],
-    ids=["values", "nested", "unrecorded", "caught", "awaited"],
+    ids=["values", "nested", "unrecorded", "caught", "awaited", "calls", "unrecorded-calls"],
 )
-async def test_each_lambda_finds_its_own_record(run, case, result, effects):
+async def test_each_step_and_call_finds_its_own_record(run, case, result, effects):
     state, done, log = await run(case)
     assert (state, done) == ("COMPLETED", effects), log
     assert f"result: {result}\n" in log
@@ -159,7 +204,19 @@ async def test_a_lambda_with_other_values_gets_no_record(run):
     assert "cannot be replayed" in log
 
 
-async def test_without_the_earlier_python_the_task_fails_and_names_the_cause(run):
-    state, done, log = await run("nested", is_kept=False)
-    assert (state, done) == ("FAILED", ["paid"])
-    assert "with lambdas on python3.1" in log
+@pytest.mark.parametrize(
+    ("case", "effects", "cause"),
+    [
+        ("nested", ["paid"], "with lambdas on Python 3.1"),
+        ("code", ["a", "b", "b"], "calls of this task on Python 3.1"),
+        ("loop unrecorded", ["1", "2"], "the version of Python"),
+        ("threads unrecorded", ["1", "2"], "the version of Python"),
+    ],
+    ids=["nested", "code", "loop", "threads"],
+)
+async def test_without_the_earlier_python_the_task_fails_before_any_effect(
+    run, case, effects, cause
+):
+    state, done, log = await run(case, is_kept=False)
+    assert (state, done) == ("FAILED", effects), log
+    assert cause in log

@@ -80,7 +80,7 @@ class Walk:
         if (fields := fields_of(kind)) is not None:
             return self._below(value, (self.data(getattr(value, name)) for name, _ in fields))
         if kind.__eq__ is object.__eq__ or callable(value):
-            return name_of(value).encode()
+            return self.name(value).encode()
         return self.content(value)
 
     def content(self, value: Any) -> bytes:

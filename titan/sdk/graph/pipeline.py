@@ -431,19 +431,21 @@ class Pipeline:
         if len(self._specs) == (kept[-1].end if kept else 0):  # once: a map adds many calls
             self._files = changes_key()
         is_retry = attempt_variables().get("TITAN_ATTEMPT_NUMBER", "1") != "1"
-        order = current_order() if is_retry and not task._inherits else None
-        if order is not None and (stored := as_stored(task, spec, *written, place=where)):
+        if (order := current_order()) is None:
+            return self._child_id(task, spec, pickled), task, spec
+        id_of = functools.partial(id_below, identity().job, name=task.job_name, files=self._files)
+        may_be_stored = is_retry and not task._inherits
+        if may_be_stored and (stored := as_stored(task, spec, *written, place=where)):
             order.loaded_history()
             content = pickled if stored[0].is_pickled else None
-            job = id_below(
-                identity().job,
-                spec=stored[1],
-                name=task.job_name,
-                pickled=content,
-                files=self._files,
-            )
-            if order.is_earlier(job):
+            if order.is_earlier(id_of(spec=stored[1], pickled=content)):
                 (task, spec), pickled = stored, content
+        if self._namer is not None:  # The calls of a graph declare no version.
+            spec = order.versions().declared(
+                spec,
+                id_of=lambda declared: id_of(spec=declared, pickled=pickled),
+                is_independent=task.task_options.get("after") == [],
+            )
         return self._child_id(task, spec, pickled), task, spec
 
     def _child_id(self, task: Task[..., Any], spec: JobSpec, pickled: object) -> str:

@@ -47,6 +47,7 @@ from titan.ids import AttemptId, JobId, RunId
 from titan.limits import REPLACED_CALLS_WAIT_S
 from titan.sdk.runtime import default_link
 from titan.sdk.task.blocking import Blocking
+from titan.sdk.task.call_versions import CallVersions
 from titan.sdk.task.children import is_call, variant_of
 from titan.sdk.task.context import attempt_id, current_step, identity, shared_by
 from titan.sdk.task.history import UNDONE, History
@@ -83,6 +84,7 @@ class CallOrder:
         self.is_function = False  # its end is checked by whatever has called it
         self.refusal = ""  # why an adapter cannot continue a call, in this attempt or a later one
         self._earlier = EarlierCalls() if self._number == 1 else None
+        self._versions: CallVersions | None = None
         self._unread: dict[str, bool | None] = {}  # whether it has failed; None: it has not ended
         self._asked: set[str] = set()
         self._overdue: set[str] = set()  # a wait for them has timed out
@@ -226,6 +228,14 @@ class CallOrder:
     def is_earlier(self, job: str) -> bool:
         """Whether an earlier attempt has made the call."""
         return self._earlier is not None and job in self._earlier.calls
+
+    def versions(self) -> CallVersions:
+        """Return the Pythons that have declared its calls. This blocks, as `loaded_history` does."""
+        if self._versions is None:
+            made = CallVersions(self.history, self._earlier or _blocking(self.load))
+            with self._lock:
+                self._versions = self._versions or made
+        return self._versions
 
     def note_asked(self, job: str) -> None:
         """The task waits for the call, or looks whether it has ended."""

@@ -69,7 +69,7 @@ _UNDONE: Final = UNDOING_ENTRY + "!"  # the attempt that made such a call while 
 _MAIN, _BESIDE = b"m", b"b"  # how the value of an effect begins. Without one, it is only known
 _HINT: Final = (
     "get times, random values and data that may change from a step, or give the step a key; "
-    "if the version of Python has changed, put the earlier one on the worker's PATH; "
+    "if the version of Python has changed, keep the earlier one on the worker's PATH, or go back to it; "
     "`titan rerun --start-over` runs all steps again"
 )
 UNDONE: Final = "its answer to an error may have undone calls with after=[], which never run again"
@@ -407,6 +407,13 @@ class History:
             self.commit()
             if place:
                 self._due[key] = place + job.rpartition(".")[2].encode()
+
+    def expects_call_like(self, job: str) -> bool:
+        """Tell whether the replay has yet to reach a call of the same task."""
+        start = f"call {job.rpartition('.')[0]}."
+        with self._lock:
+            names = () if self.may_skip or self.calls_differ else self._unreached.values()
+            return any(name.startswith(start) for name in names)
 
     def check_key(self, name: str) -> None:
         """A call of this object has left the path. Raise a better `Conflict` if its key is why."""

@@ -2,9 +2,7 @@
 
 A step's key is a digest that covers the bytecode of its lambdas. To compute the key of another version, the
 worker's `python3.N` compiles the same source. A step thus takes a record only if all its inputs are equal.
-
-The history names each version that has run such a step, so a task that has stayed on one starts no process.
-0.6.0 recorded no version, so its tasks try all.
+A task that is known to have stayed on one version starts no process.
 """
 
 from __future__ import annotations
@@ -15,21 +13,18 @@ import os
 import pickle
 import re
 import subprocess
-import sys
-import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
-from types import CodeType
+from types import CodeType, FunctionType
 from typing import Any, Final, NamedTuple
 
 from titan.limits import OTHER_PYTHON_ANSWERS_KEPT, OTHER_PYTHON_TIMEOUT_S
+from titan.sdk.fingerprint import Walk
 from titan.sdk.task import compiled_forms
 from titan.sdk.task.history import History
+from titan.sdk.task.used_pythons import UsedPythons, other_versions
 
-VERSION = f"python3.{sys.version_info.minor}"
-_ENTRY: Final = "version "  # before the name of a Python
-_FIRST: Final = b"1"  # in that of the first attempt, which shows that the list is complete
-_GROUP: Final = re.compile(r"([0-9a-f]{24})\.[0-9a-f]{24}")  # a key with inputs, without its number
+_GROUP: Final = re.compile(r"[0-9a-f]{24}\.[0-9a-f]{24}")  # a key with inputs, without its number
 
 
 class Compiled(NamedTuple):
@@ -44,75 +39,68 @@ class Compiled(NamedTuple):
 Translation = Mapping[CodeType, Compiled]
 
 
-def note_version(history: History, *, is_first: bool) -> None:
-    """Record that this Python has given a step with a lambda its key."""
-    if _ENTRY + VERSION not in history.recorded:
-        history.keep(_ENTRY + VERSION, _FIRST if is_first else b"")
+class TranslatedWalk(Walk):
+    """Names lambdas as another Python does. Before 3.12, a comprehension is part of their names."""
+
+    def __init__(self, translation: Translation) -> None:
+        super().__init__()
+        self._translation = translation
+
+    def name(self, value: Any) -> str:
+        name = super().name(value)
+        if type(value) is FunctionType and (other := self._translation.get(value.__code__)):
+            return name.replace(value.__code__.co_qualname, other.qualname)
+        return name
 
 
 class EarlierKeys:
-    """The keys of earlier attempts' steps, without their numbers. Thread-safe."""
+    """The keys of earlier attempts' steps, without their numbers."""
 
     def __init__(self, history: History, keys: Iterable[str]) -> None:
-        self._history = history
-        self._lock = threading.Lock()
-        self._found: dict[str, str] = {}  # by the key on this Python
-        self._unclaimed: dict[str, set[str]] = {}  # by the digest of name and arguments
-        for key in (*keys, *history.recorded):  # A failed or cancelled step has only entries.
-            for group in _GROUP.finditer(key):
-                self._unclaimed.setdefault(group[1], set()).add(group[0])
-        versions = {
-            entry.removeprefix(_ENTRY): value
-            for entry, value in history.recorded.items()
-            if entry.startswith(_ENTRY)
-        }
-        self._others = sorted(versions.keys() - {VERSION})
-        self._is_complete = _FIRST in versions.values()
+        entries = (*keys, *history.recorded)  # A failed or cancelled step has no record.
+        self._keys = {key for entry in entries for key in _GROUP.findall(entry)}
+        self._versions = UsedPythons(history, subject="lambdas", is_first=not self._keys)
+        # An unknown Python may have made the records, since no lambda has found its own yet.
+        self.is_unsure = self._versions.is_unknown
 
     def find(
-        self, own: str, *, lambdas: Iterable[CodeType], key_with: Callable[[Translation], str]
+        self, own: str, *, lambdas: list[CodeType], key_with: Callable[[Translation], str]
     ) -> str:
         """Return the key that an earlier attempt gave this step, or `own`. Raises `Conflict` if unsure."""
-        with self._lock:
-            if own not in self._found:
-                unclaimed = self._unclaimed.get(own.partition(".")[0], set())
-                is_missing = unclaimed and own not in unclaimed
-                found = self._search(unclaimed, list(lambdas), key_with) if is_missing else ""
-                self._found[own] = found or own
-                unclaimed.discard(found or own)
-            return self._found[own]
+        found = own if own in self._keys else self._search(lambdas, key_with)
+        if found:
+            self.is_unsure = False
+        else:
+            self._versions.note_own()
+        return found or own
 
-    def _search(
-        self, keys: set[str], lambdas: list[CodeType], key_with: Callable[[Translation], str]
-    ) -> str:
-        missing = self._others
-        if self._is_complete and not missing:
-            return ""
-        for python in _installed():
-            if self._is_complete and python.name not in self._others:
-                continue
-            if translation := _translate(lambdas, python=python):
-                missing = [name for name in missing if name != python.name]
-                if (key := key_with(translation)) in keys:
-                    return key
+    def _search(self, lambdas: list[CodeType], key_with: Callable[[Translation], str]) -> str:
+        missing = self._versions.recorded
+        for version in self._versions.possible:
+            for python in _installed(version):
+                if translation := _translate(lambdas, python=python):
+                    missing = [other for other in missing if other != version]
+                    if (key := key_with(translation)) in self._keys:
+                        return key
         if missing:
-            name = missing[0]
-            why = f"it has recorded steps with lambdas on {name}, but now runs on {VERSION}"
-            self._history.note_refusal(why)
-            self._history.leave(why, hint=f"put {name} on the worker's PATH, and retry the task")
+            self._versions.refuse(
+                f"it has recorded steps with lambdas on Python {missing[0]}",
+                hint=f"put python{missing[0]} on the worker's PATH, and retry the task",
+            )
         return ""
 
 
 def normalized_sources(source: str) -> Iterator[str]:
     """Yield what `ast.unparse` makes of the source on other Pythons, which quote f-strings differently."""
-    return filter(None, (_ask(python, "source", source.encode()) for python in _installed()))
+    pythons = (python for version in other_versions() for python in _installed(version))
+    return filter(None, (_ask(python, "source", source.encode()) for python in pythons))
 
 
-def _installed() -> Iterator[Path]:
-    """A name can occur twice, because a version manager's shim need not work."""
+@functools.cache
+def _installed(version: str) -> list[Path]:
+    """Return all that the PATH has, because a version manager's shim need not work."""
     folders = dict.fromkeys(Path(folder).resolve() for folder in os.get_exec_path() if folder)
-    found = (path for folder in folders for path in sorted(folder.glob("python3.1[1-9]")))
-    return (path for path in found if path.name != VERSION)
+    return [path for folder in folders for path in folder.glob(f"python{version}")]
 
 
 def _translate(lambdas: list[CodeType], *, python: Path) -> Translation | None:

@@ -27,7 +27,7 @@ from titan.calls.variables import variables_of
 from titan.limits import STEP_INPUT_DIGESTS_MAX
 from titan.sdk.fingerprint import Walk, digest, is_importable, name_of, of_whole_content
 from titan.sdk.task.files.places import Move, to_labels
-from titan.sdk.task.other_pythons import Compiled, Translation
+from titan.sdk.task.other_pythons import Compiled, TranslatedWalk, Translation
 from titan.sdk.task.step_columns import SCALARS, Columns
 from titan.sdk.user_code.projects import is_installed
 from titan.spec.call_values import CannotTravel
@@ -548,9 +548,7 @@ class _TranslatingWalk(_Walk):
         return digest(kind, value.code, self.value((value.constants, value.names)))
 
     def _name(self, function: types.FunctionType) -> str:
-        name, code = name_of(function), function.__code__
-        other = self._translation.get(code)
-        return name.replace(code.co_qualname, other.qualname) if other else name
+        return TranslatedWalk(self._translation).name(function)
 
 
 class _AgentWalk(_Walk):

@@ -43,7 +43,7 @@ from titan.api.budgets import Spend
 from titan.api.effects import CommitEffects, Effect
 from titan.api.jobs import GetJobSpec
 from titan.api.old_records import is_old_adapter
-from titan.api.steps import WAIT_WORK, GetStepValues, RecordStep, StepValue
+from titan.api.steps import STEP_ENTRY, WAIT_WORK, GetStepValues, RecordStep, StepValue
 from titan.calls import pickles
 from titan.calls.conversion import as_type
 from titan.calls.notes import Survey, classes_of
@@ -78,7 +78,12 @@ from titan.sdk.task.equal_steps import EqualSteps, Match
 from titan.sdk.task.files.declared import DeclaredFiles, WithFiles, declared_paths
 from titan.sdk.task.files.places import to_labels
 from titan.sdk.task.history import History, how_to_go_back
-from titan.sdk.task.other_pythons import EarlierKeys, normalized_sources, note_version
+from titan.sdk.task.other_pythons import (
+    EarlierKeys,
+    TranslatedWalk,
+    Translation,
+    normalized_sources,
+)
 from titan.sdk.task.own_secrets import OwnSecrets
 from titan.sdk.task.step_effects import Effects, unreplayable
 from titan.sdk.task.step_inputs import InputsKey, StepInputs
@@ -373,10 +378,17 @@ class Steps:
         call = _call_parts(*labelled)
         plain = call if labelled is given else _call_parts(*given)
         inputs = StepInputs(work, args, kwargs, job=f"{self._me.run}/{self._me.job}")
-        same = digest(above.encode(), *call).hex()[:_KEY_CHARS]
+        same = _key_of(above, call, inputs.digest)
         bare = digest(around.plain_key.encode() if around else b"", *plain).hex()[:_KEY_CHARS]
-        if inputs.digest:
-            same = self._with_inputs(same, inputs)
+        if inputs.lambdas and (order := current_order()) is not None:
+
+            def key_with(translation: Translation) -> str:
+                parts = _call_parts(*labelled, data=TranslatedWalk(translation).data)
+                return _key_of(above, parts, inputs.digest_with(translation))
+
+            same = self._keys_of_lambdas(order).find(
+                same, lambdas=inputs.lambdas, key_with=key_with
+            )
         with self._numbering:
             self._asked.update({same, bare})
             key, plain_key = f"{same}-{self._asked[same]}", f"{bare}-{self._asked[bare]}"
@@ -401,26 +413,14 @@ class Steps:
                 doing.turn_key = f"{key}{INSIDE}{above}" if above else key
         return doing
 
-    def _with_inputs(self, call: str, inputs: StepInputs) -> str:
-        """Add the inputs to the digest of a call, as the Python of an earlier attempt has."""
-
-        def joined(found: bytes) -> str:
-            return f"{call}.{found.hex()[:_KEY_CHARS]}"
-
-        if not inputs.lambdas or (order := current_order()) is None:
-            return joined(inputs.digest)
-        history = order.loaded_history()
-        note_version(history, is_first=self._me.number == 1)
+    def _keys_of_lambdas(self, order: CallOrder) -> EarlierKeys:
         if self._earlier_keys is None:
+            history = order.loaded_history()
             if (known := self._known) is None:  # Its own cluster may belong to the calling loop.
                 known = (link := default_link()).call(self._all(link.cluster))
             with self._numbering:
                 self._earlier_keys = self._earlier_keys or EarlierKeys(history, known)
-        return self._earlier_keys.find(
-            joined(inputs.digest),
-            lambdas=inputs.lambdas,
-            key_with=lambda translation: joined(inputs.digest_with(translation)),
-        )
+        return self._earlier_keys
 
     def _match(self, same: str, opaque: Sequence[object], *, name: str) -> Match | None:
         """Number a step by its opaque inputs. Return None if it is numbered in order."""
@@ -514,6 +514,8 @@ class Steps:
             )
             if is_behind():
                 history.leave("its script had other arguments and steps in an earlier attempt")
+        if doing.inputs.lambdas and doing.place and not history.may_skip:
+            await self._await_proof_of_python(doing, history)
         stops = history.stops_at(*keys) and not doing.cleans_up
         if stops or (history.is_unproven and doing.place and not history.has_begun(*keys)):
             await catch_up(
@@ -525,6 +527,22 @@ class Steps:
             if stops:
                 history.stop()
             history.check_proven(f"starts step '{(await self.secrets()).masked(doing.name)}'")
+
+    async def _await_proof_of_python(self, doing: Doing, history: History) -> None:
+        """0.6.0 did not record its Python, so an unclaimed record of this name may be the step's own."""
+
+        def is_behind() -> bool:
+            is_unsure = self._earlier_keys is not None and self._earlier_keys.is_unsure
+            keys = list(self._unclaimed.get(doing.key[:_KEY_CHARS], ())) if is_unsure else []
+            return any(history.recorded.get(STEP_ENTRY + key) for key in keys)
+
+        if not doing.is_sequential:
+            await hold_while(
+                is_behind, history, since_s=doing._began_s, is_awaited=doing.is_awaited
+            )
+        if is_behind():
+            name = (await self.secrets()).masked(doing.name)
+            history.leave(f"it starts step '{name}' with other inputs than an earlier attempt")
 
     async def _restore_files(self, doing: Doing, record: WithFiles | None) -> None:
         try:
@@ -704,10 +722,22 @@ def _pass_files_up(doing: Doing, paths: Iterable[str]) -> None:
         step.inner_files.update(paths)
 
 
-def _call_parts(name: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> list[bytes]:
-    named = [key.encode() + b"=" + of_data(kwargs[key]) for key in sorted(kwargs)]
+def _key_of(above: str, call: list[bytes], inputs: bytes) -> str:
+    """Return the key that equal steps share, which lacks their number."""
+    key = digest(above.encode(), *call).hex()[:_KEY_CHARS]
+    return f"{key}.{inputs.hex()[:_KEY_CHARS]}" if inputs else key
+
+
+def _call_parts(
+    name: str,
+    args: Sequence[Any],
+    kwargs: Mapping[str, Any],
+    *,
+    data: Callable[[Any], bytes] = of_data,
+) -> list[bytes]:
+    named = [key.encode() + b"=" + data(kwargs[key]) for key in sorted(kwargs)]
     texts = [one.encode(errors="surrogatepass") for one in (name, part_here())]
-    return [texts[0], *map(of_data, args), *named, *filter(None, texts[1:])]
+    return [texts[0], *map(data, args), *named, *filter(None, texts[1:])]
 
 
 def _decoded(data: bytes, doing: Doing) -> Any:
