@@ -106,6 +106,7 @@ Runs:
 Files and outputs:
   BUNDLE_BYTES_MAX: Packed project
   BUNDLE_UNPACKED_BYTES_MAX: Unpacked project
+  TAR_HEADER_BYTES_MAX: Extended header of an uploaded archive
   BUNDLE_FILES_MAX: Files per project
   GIT_COMMITS_MAX: Commits that are uploaded for a version from Git
   BUNDLE_LISTING_BYTES_MAX: Size of a project's list of files
@@ -270,6 +271,8 @@ Workers, pools and services:
   CURRENT_CODE_RUNS_MAX: Newest tasks of its application in which it looks
   REPLACED_CALLS_WAIT_S: Time that a retried task waits for the running calls of an earlier attempt
   REPLAYED_ORDER_WAIT_S: Time that a replay waits for the recorded order while nothing else moves
+  OTHER_PYTHON_TIMEOUT_S: Time for another version of Python to compile a file whose steps it has recorded
+  OTHER_PYTHON_ANSWERS_KEPT: Files compiled by other versions of Python that a process remembers
   WARM_SOURCE_BYTES_MAX: Source code that a worker reads to find a program's leading imports
   WARM_PICKLE_BYTES_MAX: The same for the beginning of a pickled call
   WARM_PROGRAMS_MAX: Programs whose leading imports a worker remembers
