@@ -2,7 +2,7 @@
 
 A step's key is a digest that covers the bytecode of its lambdas. To compute the key of another version, the
 worker's `python3.N` compiles the same source. A step thus takes a record only if all its inputs are equal.
-A task that is known to have stayed on one version starts no process.
+For lambdas, a task that is known to have stayed on one version starts no process.
 """
 
 from __future__ import annotations
