@@ -61,6 +61,13 @@ def reached(machine: MachineDriver, key: ServiceKey) -> list[int] | None:
     return None if route.is_stopped else [one.attempt for one in route.endpoints]
 
 
+def publisher_for(machine: MachineDriver, sessions: list[WorkerSession]) -> RoutePublisher:
+    term = SimpleNamespace(state=machine.state, epoch=1, service_load=ServiceLoad(lambda: 0))
+    term.sessions = WorkerSessions(term, masters=())
+    term.sessions.watchers = dict.fromkeys(sessions)
+    return RoutePublisher(term)
+
+
 def test_the_address_of_a_deployed_service_follows_a_stop_and_a_new_deploy(
     machine: MachineDriver,
 ) -> None:
@@ -131,18 +138,39 @@ async def test_a_worker_hears_of_its_namespaces_only_and_of_replicas_that_were_l
         session.is_open, session.worker = True, f"user{number}"
         session.watch = WatchServices(keys=(key,), connections=((endpoint, 2),))
     foreign.offers = SimpleNamespace(policy=WorkerPolicy(namespaces=("other",)))
-    load = ServiceLoad(lambda: 0)
-    term = SimpleNamespace(state=machine.state, epoch=1, service_load=load)
-    term.sessions = WorkerSessions(term, masters=())
-    term.sessions.watchers = dict.fromkeys(sessions)
-    publisher = RoutePublisher(term)
+    publisher = publisher_for(machine, sessions)
     await publisher.tick()
-    assert load.connections(db) == 4
+    assert publisher.term.service_load.connections(db) == 4
     assert (own.routes.routes[0].endpoints, own.routes.lost) == ((endpoint,), ())
     assert foreign.routes.routes == ()
     machine.do(ExpireWorker(worker="w1", incarnation=machine.state.workers["w1"].incarnation))
     await publisher.tick()
     assert (own.routes.routes[0].endpoints, own.routes.lost) == ((), (db,))
+
+
+@pytest.mark.parametrize("has_addresses", [True, False])
+async def test_the_first_table_of_a_worker_with_addresses_has_their_routes(
+    machine: MachineDriver, has_addresses: bool
+) -> None:
+    """A table with an index ends the routes that it omits, and the leader may not live to send more."""
+    described = {"host": "10.0.0.1", "machine": "m-w1", "ports": (31_000, 31_009)}
+    machine.do(DescribeWorker(worker="w1", reads=machine.state.version, **described))
+    deploy(machine, "v1")
+    key = user_key(machine)
+    machine.do(StopService(run="v1", job="db"))
+    machine.confirm_exits()
+    second, session = deploy(machine, "v2"), WorkerSession(None, None)
+    session.is_open, session.worker = True, "w1"
+    session.offers = SimpleNamespace(policy=None, has_addresses=has_addresses)
+    publisher = publisher_for(machine, [session])
+    await publisher.tick()
+    if has_addresses:
+        assert session.routes is None
+        session.watch = WatchServices(keys=(key,))
+        await publisher.tick()
+    found = [one.attempt for route in session.routes.routes for one in route.endpoints]
+    assert found == [second] * has_addresses
+    assert session.routes.index == machine.state.route_holders["w1"].stale[-1].index
 
 
 @pytest.mark.parametrize(

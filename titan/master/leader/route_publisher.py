@@ -85,11 +85,13 @@ class RoutePublisher(LeaderService):
         state = self.term.state
         route = cache(partial(route_of, state))
         for session in watchers:
-            watch = session.watch or WatchServices()
+            # A table can end the routes that it omits, so the first one waits for the worker's keys.
+            if (watch := reported_by(session)) is None:
+                continue
             counts = {one.attempt: count for one, count in watch.connections if count}
             self.term.service_load.report(session.worker, counts)
             self._acknowledge(session, watch)
-            self._note_published(session)
+            self._note_published(session, watch)
             self._is_awaited |= _awaits_wake(session, watch)
             if not is_due and session.routes is not None:
                 continue
@@ -136,10 +138,10 @@ class RoutePublisher(LeaderService):
             command = AcknowledgeRoutes(worker=session.worker, index=index, services=services)
             self.spawn(session.worker, self.commit(command))
 
-    def _note_published(self, session: WorkerSession) -> None:
-        worker, watch = self.term.state.workers.get(session.worker), reported_by(session)
+    def _note_published(self, session: WorkerSession, watch: WatchServices) -> None:
+        worker = self.term.state.workers.get(session.worker)
         table, task = session.routes, (session.worker, "published")
-        if worker is None or watch is None or table is None or task in self.tasks:
+        if worker is None or table is None or task in self.tasks:
             return
         refusing = {route.key for route in table.routes if route.is_stopped}
         ports = tuple(
