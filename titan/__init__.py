@@ -3,7 +3,7 @@
 Start reading at `ARCHITECTURE.md`; the numbered flow there is the one comments refer to.
 """
 
-__version__ = "0.7.0"
+__version__ = "0.8.0"
 
 _FROM_SDK = ("AsyncClient", "TitanClient", "TitanJob", "current", "pipeline", "step", "task")
 TYPE_CHECKING = False  # importing `typing` would slow down every job's start

@@ -63,7 +63,7 @@ from titan.wire.floor import FLOOR
 from titan.wire.tagged import kinds_in
 
 ENTRY_FORMAT: Final = 1
-VERSION: Final = 12  # that this build reads; see `titan/spec/versions.py`
+VERSION: Final = 13  # that this build reads; see `titan/spec/versions.py`
 
 KINDS: Final = kinds_in(
     (

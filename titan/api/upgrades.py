@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Final
 
-RELEASES: Final = {11: "0.6.0", 12: "0.7.0"}
+RELEASES: Final = {11: "0.6.0", 12: "0.7.0", 13: "0.8.0"}
 
 
 def hold_of(version: int) -> str:

@@ -30,6 +30,7 @@ Since9 = Annotated[_Type, msgspec.Meta(extra={"since": 9})]
 Since10 = Annotated[_Type, msgspec.Meta(extra={"since": 10})]
 Since11 = Annotated[_Type, msgspec.Meta(extra={"since": 11})]
 Since12 = Annotated[_Type, msgspec.Meta(extra={"since": 12})]
+Since13 = Annotated[_Type, msgspec.Meta(extra={"since": 13})]
 
 
 def newer_values(since: Mapping[Any, int]) -> msgspec.Meta:
