@@ -400,7 +400,7 @@ def test_a_task_does_not_reuse_a_named_call_whatever_its_name(machine):
     ("has_steps", "has_gone_on", "keeps", "counts"),
     [
         *((False, False, False, (3, 0)), (False, False, True, (0, 3))),
-        *((True, False, False, (0, 0)), (True, True, False, (0, 0)), (False, True, True, (3, 0))),
+        *((True, False, False, (0, 0)), (True, True, False, (0, 0)), (False, True, True, (0, 3))),
     ],
 )
 def test_a_repair_counts_the_calls_at_every_depth(machine, has_steps, has_gone_on, keeps, counts):

@@ -252,6 +252,10 @@ class Since:
     SCOPED_ROLES: Final = 12  # a role that cannot have scopes is refused with a code of its own
     ENDED_RUNS: Final = 12  # workers hear when a run whose calls they made has ended
 
+    ONE_REPLAY_RULE: Final = (
+        13  # a task that replays does so until it completes or is told otherwise
+    )
+
 
 # The cluster versions that changed what a declaration means, such as the quoting of expressions.
 # Their gates compare with `rules_of` (`titan/fsm/rules/declared_versions.py`) instead of `state.version`.

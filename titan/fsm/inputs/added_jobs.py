@@ -80,26 +80,38 @@ def look_up(state: State, run: Run, specs: Sequence[JobSpec], at: Stamp) -> Aske
         elif added.is_request:
             if _was_withdrawn(run, job, attempt.job):
                 again.append(job.id)
-        elif all(
-            added.declared != _digest(spec, version=one)
-            for one in (state.version, Since.ADDED_JOBS)
-        ):
-            if _predates_inputs(state, run, added, attempt) and _is_replaceable(run, job, spec):
+        else:
+            is_same = _is_same(state, added, spec)
+            is_call = _is_call(state, job, spec)
+            has_other_inputs = not is_same and _predates_inputs(state, run, added, attempt)
+            if has_other_inputs and _is_replaceable(run, job, spec):
                 replacing.append(spec)
                 again.append(job.id)
-                continue
-            why = (
-                f"attempt {added.attempt} of '{attempt.job}' has added a job '{spec.id}' that is"
-                " declared differently; give this one another name"
-            )
-            return Rejected("duplicate_job", why)
-        elif _is_stale(run, job, attempt.job) or _runs_again(run, job, run.jobs[attempt.job]):
-            again.append(job.id)
-            if state.version >= Since.CALLERS_CODE and _has_old_code(run, job, spec):
-                replacing.append(spec)
+            elif not (is_same or is_call):
+                why = (
+                    f"attempt {added.attempt} of '{attempt.job}' has added a job '{spec.id}' that is"
+                    " declared differently; give this one another name"
+                )
+                return Rejected("duplicate_job", why)
+            elif _is_stale(run, job, attempt.job) or _runs_again(run, job, run.jobs[attempt.job]):
+                again.append(job.id)
+                is_redeclared = is_call and not (is_same and decode_spec(job).call == spec.call)
+                if is_redeclared or _has_old_code(state, run, job, spec):
+                    replacing.append(spec)
     if cleanups.is_woken(run, run.jobs[attempt.job]):
         return cleanups.ONLY_CLEANUP if left else Asked((), [])
     return Asked(left, again, replacing)
+
+
+def _is_same(state: State, added: Added, spec: JobSpec) -> bool:
+    versions = state.version, Since.ADDED_JOBS
+    return any(added.declared == _digest(spec, version=one) for one in versions)
+
+
+def _is_call(state: State, job: Job, spec: JobSpec) -> bool:
+    """A function call is known by its ID alone, because new code or another Python redeclares it."""
+    is_function = spec.call is not None and state.version >= Since.ONE_REPLAY_RULE
+    return is_function and decode_spec(job).call is not None
 
 
 def earlier_calls(state: State, run: Run, task: Job) -> EarlierCalls:
@@ -275,9 +287,9 @@ def _is_replaceable(run: Run, job: Job, spec: JobSpec) -> bool:
     return spec.type == decode_spec(job).type == "run" and job.id not in run.foreach
 
 
-def _has_old_code(run: Run, job: Job, spec: JobSpec) -> bool:
+def _has_old_code(state: State, run: Run, job: Job, spec: JobSpec) -> bool:
     """Return whether new code misses a call that has its own project, with its caller's changed files."""
-    if spec.call is None or not run.replaced_code:
+    if spec.call is None or not run.replaced_code or state.version < Since.CALLERS_CODE:
         return False
     before = decode_spec(job)
     return before.bundle != spec.bundle and not follows_run(run, job, before)

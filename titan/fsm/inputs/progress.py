@@ -109,6 +109,7 @@ def _inherit(
     if inherits.calls == "all":
         now.first_attempt = before.first_attempt
         now.went_on_ms = now.replays_ms = before.went_on_ms
+        now.keeps_calls = turn.state.version >= Since.ONE_REPLAY_RULE
     else:
         now.first_attempt = attempt.number
         if now.has_futures:
@@ -292,9 +293,10 @@ def note_command(turn: Turn, command: Command, *, attempt_id: AttemptId) -> None
             progress = _record(turn, attempt)
             if isinstance(effect, RecordStep):
                 _extend_history(progress, effect.history)
-                if effect.key and effect.work != WAIT_WORK:
+                if effect.key:
                     run = turn.state.runs[attempt.run]
-                    _note_step_below(turn, run, run.jobs[attempt.job])
+                    note = _note_wait_below if effect.work == WAIT_WORK else _note_step_below
+                    note(turn, run, run.jobs[attempt.job])
                 if effect.cleans_up:
                     _note_cleanup(turn.state, attempt, effect, progress)
             if isinstance(effect, RecordStep) and effect.follows_failure:
@@ -310,6 +312,14 @@ def _note_step_below(turn: Turn, run: Run, job: Job) -> None:
                 return  # Somebody has asked for that, or the task has not waited for the call.
             _extend_history(progress, {LATE_STEP: call.id.encode()})
         progress.history[STEP_BELOW] = turn.at.now_ms.to_bytes(8)  # even if the history is full
+
+
+def _note_wait_below(turn: Turn, run: Run, job: Job) -> None:
+    """Make the tasks above the job replay. A wait is no effect, so a replaced call may repeat it."""
+    for call, task in tasks_above(run, job) if turn.state.version >= Since.ONE_REPLAY_RULE else ():
+        if is_left_behind(run, call):
+            return
+        inputs_of(run).progress[task.id].keeps_calls = True
 
 
 def _note_cleanup(state: State, attempt: Attempt, cmd: RecordStep, progress: Progress) -> None:

@@ -56,25 +56,29 @@ def progress_of(run: Run, task: Job) -> Progress | None:
 def starts_over(
     state: State, run: Run, task: Job, *, is_rerun: bool = True, keeps_calls: bool = False
 ) -> bool:
-    """Return whether the task's next attempt makes its calls anew although its inputs are the same.
-
-    It does, unless it is written to be replayed or is told to keep its calls. Even then it does if it
-    has completed, or has failed after futures that may have undone earlier ones. After an interruption
-    it goes on instead, and finds the failures that it had seen. So does a task with steps after a failure:
-    its steps do not run again, and would no longer fit the calls.
-    """
+    """Return whether the task's next attempt makes its calls anew although its inputs are the same."""
     progress = progress_of(run, task)
     if progress is None or not task.history:
         return False
-    last = task.history[-1]
-    if not (last.cause or last.exit_code):
+    if has_completed(task):
         return True
+    is_replayed = keeps_calls or replays(state, run, task, progress)
+    if state.version >= Since.ONE_REPLAY_RULE:
+        return not is_replayed
     if progress.has_futures and has_work(state, run, task):
         return CLEANUP_ALONE in steps_of(state, run, task) and STEP_BELOW not in progress.history
-    is_replayable = has_steps(state, run, task) or progress.replays
-    if not (is_replayable or keeps_calls or progress.keeps_calls or last.cause == SUSPENDED):
-        return True
-    return bool(progress.went_on_ms) and (has_raised(task) or is_rerun)
+    return not is_replayed or (bool(progress.went_on_ms) and (has_raised(task) or is_rerun))
+
+
+def replays(state: State, run: Run, task: Job, progress: Progress) -> bool:
+    """Return whether the unfinished task replays. `keeps_calls` remembers the reasons that pass."""
+    is_suspended = any(last.cause == SUSPENDED for last in task.history[-1:])
+    return has_steps(state, run, task) or is_suspended or progress.replays or progress.keeps_calls
+
+
+def has_completed(job: Job) -> bool:
+    """Return whether the job's last attempt has succeeded, even if the job was reopened since."""
+    return any(not (last.cause or last.exit_code) for last in job.history[-1:])
 
 
 def has_steps(state: State, run: Run, task: Job) -> bool:

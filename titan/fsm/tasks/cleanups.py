@@ -17,7 +17,7 @@ from titan.errors import StateLost
 from titan.fsm.kernel import timers
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.kernel.outcomes import Rejected
-from titan.fsm.results.callers import has_steps, progress_of, steps_of
+from titan.fsm.results.callers import has_steps, progress_of, replays, steps_of
 from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.sharing.object_lines import wanted_by
 from titan.fsm.state.features import Feature
@@ -77,7 +77,7 @@ def is_dead_end(state: State, run: Run, job: Job) -> bool:
     progress = progress_of(run, job)
     if progress is None or job.id in state.checkpoints.get(run.id, ()):
         return False
-    return (
+    return replays(state, run, job, progress) and (
         progress.history.get(DEAD_END) == b"%d" % job.attempts
         or any(entry.startswith(STOP_ENTRY) for entry in progress.history)
         or CLEANUP_AFTER_STEPS in steps_of(state, run, job)
