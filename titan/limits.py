@@ -107,6 +107,7 @@ STREAM_PAUSE_S: Final = 0.02  # between two writes of one stream
 OPEN_RUN_MS_MAX: Final = 600_000  # the longest lease of an open run
 OPEN_RUN_LEASE_S: Final = 60.0  # how long a run stays open after its client has died
 OPEN_RUN_JOBS_MAX: Final = 50_000  # then calls go to a new run, so that retention can free this one
+SERVICE_OPEN_RUN_JOBS_MAX: Final = 1_000  # the same in a service, whose many processes never end
 OPEN_RUN_CALLS_MIN: Final = 32  # sent ahead even to a cluster without slots, so that pools scale up
 OPEN_RUN_AHEAD_S: Final = (
     0.5  # short calls are sent ahead by so much work; sent ones cannot be cancelled

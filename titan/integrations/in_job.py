@@ -1,4 +1,4 @@
-"""Tells the agent adapters whether they run in a job. Elsewhere, they record nothing."""
+"""Tells the agent adapters whether they run in a job that may replay. Elsewhere, they record nothing."""
 
 from __future__ import annotations
 
@@ -8,11 +8,10 @@ from titan.sdk import current
 
 
 def is_in_job() -> bool:
-    """Tell whether this code runs in a job."""
+    """Tell whether this code runs in a job other than a service."""
     try:
-        current()
+        return current()._may_replay()
     except UserError:
         if OverlappingCall.count_max:  # It is in a job, but this thread cannot tell in which.
             raise
         return False
-    return True

@@ -16,7 +16,7 @@ from titan.common.singletons import attempt_variables
 from titan.errors import InvalidSpec
 from titan.limits import WHO_CHARS_MAX
 from titan.spec import budgets, dates, labels, traceparent
-from titan.spec.call_marks import EACH_RUN, PROGRAM_VARIABLE
+from titan.spec.call_marks import EACH_RUN, PROGRAM_VARIABLE, SERVICE_VARIABLE
 from titan.spec.dates import Day, Parameter
 from titan.spec.inputs import scalars
 from titan.spec.model import Concurrency, Scalar
@@ -45,7 +45,8 @@ def _name_of(uid: int) -> str:
 @functools.cache
 def execution() -> str:
     """`JobSpec.program` for the calls of this process."""
-    own = EACH_RUN if "TITAN_ATTEMPT" in os.environ else os.urandom(6).hex()
+    is_task = "TITAN_ATTEMPT" in os.environ and SERVICE_VARIABLE not in os.environ
+    own = EACH_RUN if is_task else os.urandom(6).hex()
     return os.environ.get(PROGRAM_VARIABLE, own)
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import functools
-import os
 import re
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import aclosing, closing, suppress
@@ -40,7 +39,7 @@ from titan.sdk.results import _ENDED, _Call
 from titan.sdk.runs import RunsApi, checked
 from titan.sdk.streams import items_of
 from titan.sdk.task.call_order import current_order, send_with_history
-from titan.sdk.task.context import attempt_id, identity
+from titan.sdk.task.context import identity, task_attempt
 from titan.sdk.transport.thread_loop import if_interrupted
 from titan.sdk.user_code import main_guard
 from titan.sdk.user_code.projects import bundle_here
@@ -83,7 +82,7 @@ class AsyncCallHandle(AsyncRunHandle, Generic[R]):
 
     async def cancel(self) -> None:
         """Cancels the call and the calls it submitted; if it was made outside a task, its whole run."""
-        is_child = attempt_id(os.environ) and identity().run == self.id
+        is_child = task_attempt() and identity().run == self.id
         await (self._client.cancel(self.node.id, self.id) if is_child else super().cancel())
 
     def stream(self, timeout: Duration | None = None) -> AsyncIterator[Any]:
@@ -257,32 +256,32 @@ class CallsApi(RunsApi, ValuesApi):
         """
         tags = labels_of(labels)
         main_guard.refuse_while_importing()
-        if tags and attempt_id(os.environ):
+        if tags and task_attempt():
             raise UserError(
                 "labels: the jobs would join this task's own run, whose labels do not change",
                 hint="label the run when it is submitted",
             )
-        if budget is not None and attempt_id(os.environ):
+        if budget is not None and task_attempt():
             raise UserError(
                 "budget: the jobs would join this task's own run and use its budget",
                 hint="give the run a budget when it is submitted",
             )
-        if no_cache and attempt_id(os.environ):
+        if no_cache and task_attempt():
             raise UserError(
                 "no_cache applies to a whole run, and these jobs would join this task's run",
                 hint="use task.options(cache=0)",
             )
-        if date is not None and attempt_id(os.environ):
+        if date is not None and task_attempt():
             raise UserError("date: the jobs would join this task's own run and have its date")
         key = graph.idempotency_key(idempotency_key)
-        if key is not None and attempt_id(os.environ):
+        if key is not None and task_attempt():
             raise UserError(
                 "idempotency_key names a whole run, and these jobs would join this task's run",
                 hint="leave it out: a retried task already reuses its calls",
             )
         if (order := current_order()) is not None:
             await order.name_graph(self._cluster, graph)
-        is_in_task = bool(attempt_id(os.environ))
+        is_in_task = bool(task_attempt())
         specs, bundle, times = await self._store_graph(
             graph, program=execution(), open_world=is_in_task
         )
@@ -366,7 +365,7 @@ class CallsApi(RunsApi, ValuesApi):
 
     async def _declared_calls(self, run: str) -> list[Node[Any] | _Call]:
         """Of a run that was not submitted as a graph."""
-        if attempt_id(os.environ) and identity().run == run:
+        if task_attempt() and identity().run == run:
             return []  # a task would wait for itself
         view = await self.runs.get(run)
         version, nodes = self._saved_nodes.get(view.pipeline, (0, []))

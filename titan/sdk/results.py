@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import math
-import os
 import time
 from collections.abc import AsyncGenerator, Iterable, Sequence
 from contextlib import aclosing, suppress
@@ -48,7 +47,7 @@ from titan.sdk.cluster import Cluster
 from titan.sdk.graph.node import Node
 from titan.sdk.hints import log_hint
 from titan.sdk.task.call_order import current_order
-from titan.sdk.task.context import attempt_id, identity
+from titan.sdk.task.context import identity, task_attempt
 from titan.spec.call_buffers import Readable, has_prefix
 from titan.spec.call_marks import PICKLED
 from titan.wire.attempt_details import (
@@ -166,11 +165,9 @@ class Results:
         few jobs it comes with the news."""
         few = tuple(map(JobId, wanted))
         # What an earlier attempt has left may run again, which some masters do not know yet.
-        is_new = not attempt_id(os.environ) or identity().number == 1
+        is_new = not task_attempt() or identity().number == 1
         results = few if is_new and len(few) <= RESULTS_WATCHED_MAX else ()
-        is_few = (
-            self.cluster.attempt and len(few) <= LIST_PAGE_MAX
-        )  # a task waits for a part of its run
+        is_few = task_attempt() and len(few) <= LIST_PAGE_MAX  # a task waits for a part of its run
         request = WatchRun(
             run=RunId(run), jobs=False, results=results, only=few if is_few else None
         )
@@ -203,7 +200,7 @@ class Results:
         for view in views:
             if view.over and view.id in wanted:
                 _note_read(view)
-                if view.finding and attempt_id(os.environ):
+                if view.finding and task_attempt():
                     self._warn_of_files(run, view)
                 if view.state != "COMPLETED":
                     failed = await self.failure(run, view, wanted[view.id])
@@ -214,7 +211,7 @@ class Results:
                     found[view.id] = failed
                     continue
                 job = wanted[view.id]
-                if view.has_log and isinstance(job, Node) and not attempt_id(os.environ):
+                if view.has_log and isinstance(job, Node) and not task_attempt():
                     self.warn_of_output(run, [view])
                 if not (view.transient and view.blob is not None and found.skips_transient):
                     found[view.id] = await self.value(run, view, job)

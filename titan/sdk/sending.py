@@ -20,6 +20,7 @@ from titan.errors import Conflict, NotFound
 from titan.ids import Digest
 from titan.limits import LIST_PAGE_MAX, PROJECT_PACK_TRIES_MAX, STAGES_IN_FLIGHT_MAX
 from titan.sdk.cluster import Cluster
+from titan.sdk.task.context import task_attempt
 from titan.sdk.task.folder import changed_project
 from titan.sdk.user_code import main_guard
 from titan.sdk.user_code.projects import bundle_here
@@ -88,7 +89,7 @@ async def prepare(
     has_heads = any(one.call and one.call.setup and one.call.setup.head for one in specs)
     if has_heads and not await cluster.has_version(Since.SHARED_SETUPS):
         specs = [replace(one, call=one.call and one.call.without_head()) for one in specs]
-    is_in_own_run = not cluster.attempt or program.startswith(DETACHED_PREFIX)
+    is_in_own_run = not task_attempt() or program.startswith(DETACHED_PREFIX)
     if is_in_own_run and any(map(object_of, specs)):
         specs = [
             _with_caller(one, f"{_process_name(os.getpid())}{cluster.attempt}") for one in specs

@@ -19,7 +19,7 @@ from titan.errors import NotFound
 from titan.sdk.graph.node import as_argument
 from titan.sdk.noun_attributes import Nouns
 from titan.sdk.runtime import default_client, runtime
-from titan.sdk.task.context import Identity, TaskFacts, shared_by
+from titan.sdk.task.context import Identity, TaskFacts, is_service, shared_by
 from titan.sdk.task.step_keys import split_key
 
 if TYPE_CHECKING:
@@ -181,6 +181,10 @@ class LockBase:
 class AdapterSupport(TaskFacts):
     """What the adapters of frameworks ask of `current()`, also in a unit test."""
 
+    def _may_replay(self) -> bool:
+        """For an adapter, which otherwise records nothing."""
+        return not is_service()
+
     def _note_if_refusal(self, error: BaseException) -> bool:
         """For an adapter, whose call ends with the error."""
         from titan.sdk.task.call_order import note_if_refusal
@@ -232,6 +236,8 @@ class TaskBase(AdapterSupport):
         Raises `Conflict` if the attempt has been superseded.
         """  # by hand because the work belongs to this thread
         work, given = split_key(work, kwargs)
+        if is_service():
+            return work(*args, **given)
         steps = self._there().steps
         doing = steps.name(name, work, args, given)
         with doing.beside(), doing.replaying():

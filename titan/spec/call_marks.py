@@ -14,6 +14,7 @@ PROGRAM_VARIABLE: Final = "TITAN_CALL_PROGRAM"  # `JobSpec.program`, which a cal
 DETACHED_PREFIX: Final = "detached:"
 CALLER_VARIABLE: Final = "TITAN_CALLER_PYTHON"  # see `titan/exec/python/callers.py`
 PACKAGES_VARIABLE: Final = "TITAN_CALL_PACKAGES"  # see `titan/project/script_packages.py`
+SERVICE_VARIABLE: Final = "TITAN_IS_SERVICE"  # see `task_attempt` in `titan/sdk/task/context.py`
 EACH_RUN: Final = "run"  # as a program: that of a saved pipeline
 
 # Between a function's process and the SDK in it: see `titan/sdk/task/folder.py`.

@@ -23,7 +23,7 @@ from titan.exec.functions.orders import has_only_declared
 from titan.exec.host import gpus, resources, site
 from titan.exec.host.job_user import JobUser
 from titan.exec.launch import secret_env
-from titan.spec.call_marks import GROUP_VARIABLE
+from titan.spec.call_marks import GROUP_VARIABLE, SERVICE_VARIABLE
 from titan.wire.messages import RunAttempt
 
 _INHERITED: Final = (
@@ -189,6 +189,8 @@ def of_attempt(
         os.fsencode(CHECKPOINT_DIR_NAME): os.fsencode(checkpoint),
         _FOR_0_6_0.encode(): b"3",
     }
+    if order.spec.type == "service":
+        own[SERVICE_VARIABLE.encode()] = b"1"
     if order.port and order.spec.listens:
         own[b"TITAN_PORT"] = b"%d" % order.port
     given = {**base.encoded, b"TMPDIR": os.fsencode(tmp), **devices}

@@ -41,6 +41,7 @@ from titan.sdk.graph.node import Node
 from titan.sdk.graph.task import Task
 from titan.sdk.open_runs.edges import error_of
 from titan.sdk.results import Results, without_task
+from titan.sdk.task.context import task_attempt
 
 if TYPE_CHECKING:
     from titan.sdk.cluster import Cluster, Link
@@ -247,7 +248,7 @@ class FutureById(JobFuture[R]):
     async def _ask(self, cluster: Cluster, wait_s: float) -> _Seen:
         """Ask at least once, and until the call has ended or the time is up."""
         results, until_s = Results(cluster), time.monotonic() + wait_s
-        call = await results.call(self._query, wait_s=0 if cluster.attempt else wait_s)
+        call = await results.call(self._query, wait_s=0 if task_attempt() else wait_s)
         if not call.result.over and time.monotonic() < until_s:
             call = await self._ask_until(cluster, call, until_s=until_s)
         view, error = call.result, None

@@ -7,7 +7,6 @@ the same constants, modules and importable names.
 from __future__ import annotations
 
 import operator
-import os
 from collections.abc import Callable
 from types import BuiltinFunctionType, FunctionType, ModuleType
 from typing import Any, Final
@@ -16,7 +15,7 @@ from titan.calls.pickled_function import PickledFunction
 from titan.calls.variables import variables_of
 from titan.common.lazy_annotations import read_annotations
 from titan.sdk.fingerprint import is_importable
-from titan.sdk.task.context import attempt_id
+from titan.sdk.task.context import task_attempt
 
 _CONSTANT: Final = (type(None), bool, int, float, complex, str, bytes)
 _BYTES_MAX: Final = 8192  # each call carries it
@@ -33,7 +32,7 @@ class FixedCode:
     def __init__(self, function: Callable[..., Any]) -> None:
         self._function = function
         # In a task, a call is named after its function's content, which a pickle's bytes do not keep.
-        self._is_plain = type(function) is FunctionType and not attempt_id(os.environ)
+        self._is_plain = type(function) is FunctionType and not task_attempt()
         self._known: tuple[list[Any], Callable[..., Any]] | None = None
 
     def now(self) -> Callable[..., Any]:

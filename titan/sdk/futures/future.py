@@ -8,7 +8,6 @@ import contextlib
 import copy
 import functools
 import operator
-import os
 import threading
 import weakref
 import zlib
@@ -37,7 +36,7 @@ from titan.sdk.open_runs.edges import CallFuture, error_of, until_ended
 from titan.sdk.results import Results
 from titan.sdk.runtime import runtime
 from titan.sdk.streams import items_before_failure, items_of
-from titan.sdk.task.context import attempt_id
+from titan.sdk.task.context import task_attempt
 from titan.sdk.task.looks import AskedFuture
 from titan.sdk.task.unseen_failures import unseen_failures
 
@@ -202,7 +201,7 @@ class TaskFuture(AskedFuture[R]):
 
     async def _awaited(self) -> R:
         self._note_asked()
-        if not attempt_id(os.environ):  # `gather` abandons the others at the first error
+        if not task_attempt():  # `gather` abandons the others at the first error
             Future.add_done_callback(self, _excuse)
         await self._ended()
         if self.cancelled():
@@ -352,7 +351,7 @@ class JobFuture(TaskFuture[R], CallFuture[R]):
         self._is_taken = False
         self._is_seen = bool(task.task_options.get("allow_failure"))
         self._loaded: tuple[R] | None = None
-        if not attempt_id(os.environ):
+        if not task_attempt():
             if (recent := _recent_calls.get(task.job_name)) is None or recent.kinds:
                 recent = _recent_calls[task.job_name] = _RecentCalls()
             self._recent, recent[self] = recent, None
@@ -467,7 +466,7 @@ class JobFuture(TaskFuture[R], CallFuture[R]):
             Future.cancel(self)
             Future.set_running_or_notify_cancel(self)
             return
-        if len(of_attempt(unseen_failures)) < _UNSEEN_MAX or attempt_id(os.environ):
+        if len(of_attempt(unseen_failures)) < _UNSEEN_MAX or task_attempt():
             of_attempt(unseen_failures)[self] = None
         if self._is_seen:  # checked last, since another thread may be marking it
             of_attempt(unseen_failures).pop(self, None)

@@ -26,7 +26,7 @@ from titan.sdk.graph.pipeline import Pipeline
 from titan.sdk.open_runs.run import _AT_EXIT, OpenRun
 from titan.sdk.runtime import runtime
 from titan.sdk.task.call_order import used_order
-from titan.sdk.task.context import attempt_id, current_step
+from titan.sdk.task.context import attempt_id, current_step, is_service, task_attempt
 from titan.sdk.task.unseen_failures import raise_first, unseen_failures
 from titan.sdk.user_code import main_guard
 from titan.spec.namespaces import VARIABLE
@@ -47,12 +47,17 @@ class _ProcessRun(OpenRun):
         self._settings = _key()
         super().__init__(_name(), keep_files=True)
         self.reader = reader()
-        if not attempt_id(os.environ):
+        if not task_attempt():
             self._sender.has_program_succeeded = _has_handled_errors
 
 
 def _has_handled_errors() -> bool:
-    """Tell whether the program has ended without an uncaught exception or an unread failure."""
+    """Tell whether the program has ended without an uncaught exception or an unread failure.
+
+    A service outlives its runs, so it has handled every error that it has read.
+    """
+    if is_service():
+        return True
     return _AT_EXIT.has_begun and not (of_attempt(unseen_failures) or hasattr(sys, "last_value"))
 
 
@@ -225,7 +230,7 @@ def report_unseen() -> None:
     """A program that never looks at a future would otherwise end as if the call had succeeded."""
     if isinstance(getattr(sys, "last_value", None), KeyboardInterrupt):
         return  # which has cancelled them
-    if _report_failures() and not hasattr(sys, "last_value"):
+    if _report_failures() and not hasattr(sys, "last_value") and not is_service():
         _fail_at_exit()
 
 

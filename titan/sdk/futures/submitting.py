@@ -11,7 +11,6 @@ import copy
 import functools
 import itertools
 import operator
-import os
 import pkgutil
 import sys
 from collections import deque
@@ -50,7 +49,7 @@ from titan.sdk.graph.task import (
     stored_options,
 )
 from titan.sdk.task.children import is_call
-from titan.sdk.task.context import attempt_id, identity, shared_by
+from titan.sdk.task.context import identity, shared_by, task_attempt
 from titan.sdk.user_code import spawned_script
 from titan.sdk.user_code.projects import home_by_name
 
@@ -262,7 +261,7 @@ def _values_if_kept(
 ) -> tuple[Sequence[Any], Mapping[str, Any]]:
     """A later attempt knows a call with `after=[]` by its arguments, and its futures are other jobs."""
     is_kept = sent_form(task).task.task_options.get("after") == []
-    if not is_kept or not (attempt := attempt_id(os.environ)):
+    if not is_kept or not (attempt := task_attempt()):
         return args, kwargs
     if is_call(job := identity().job) and not shared_by(attempt).replays:
         warn(
@@ -431,7 +430,7 @@ def map_over(
     arguments = (*first, *kwargs.values())
     shared = [sent_form(task).task, task.__wrapped__, *arguments]
     # Detached calls and the calls of a task also read the project in other ways, which must agree.
-    is_ordinary = not (task.task_options.get("detach") or attempt_id(os.environ))
+    is_ordinary = not (task.task_options.get("detach") or task_attempt())
     if is_ordinary and all(map(maps.has_only_scalars, (arguments, *iterables))):
         shared.append(maps.CALLER_STATE)
     with maps.sharing(shared):

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import contextvars
 import operator
-import os
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Generic, NoReturn, Protocol, TypeVar
 
 from titan.errors import UserError
-from titan.sdk.task.context import attempt_id
+from titan.sdk.task.context import task_attempt
 from titan.spec.call_values import NoValue
 
 if TYPE_CHECKING:
@@ -35,7 +34,7 @@ def as_argument(future: Any) -> tuple[Any, ...]:
     """What a future is pickled as: a placeholder among arguments, and its value in a task's result."""
     if (place := placing.get()) is not None:
         return operator.getitem, ((place(future),), 0)
-    if attempt_id(os.environ):
+    if task_attempt():
         try:
             read = getattr(future, "_unchanged_result", future.result)
             return operator.getitem, ((read(),), 0)

@@ -20,7 +20,7 @@ from titan.sdk.graph.node import Graph, Node, _graph, placing
 from titan.sdk.graph.task import Task, _marked, by_its_name, opened
 from titan.sdk.graph.values import Snapshots, ValueRef
 from titan.sdk.runtime import default_client
-from titan.sdk.task.context import attempt_id, identity
+from titan.sdk.task.context import identity, task_attempt
 from titan.sdk.user_code.projects import (
     FunctionHome,
     home_by_name,
@@ -149,7 +149,7 @@ class Pipeline:
         self._numbers: dict[str, int] = {}
         self._is_detached = False
         self._number = 0  # of its only call, in an open run
-        self._attempt = attempt_id(os.environ)  # whose children these are; 0 outside of tasks
+        self._attempt = task_attempt()  # whose children these are; 0 outside of tasks
         self._edges: Callable[[Any], Node[Any]] | None = None  # in an open run: of a future
         self._namer: Callable[[str], str] | None = None  # of a task's future: see `call_order.py`
         self._submitted = ""  # a task that has run at once in its `with` block

@@ -10,7 +10,6 @@ import asyncio
 import contextlib
 import functools
 import operator
-import os
 import threading
 from collections.abc import Mapping, Sequence
 from concurrent.futures import Future
@@ -26,7 +25,7 @@ from titan.sdk.graph.task import Task
 from titan.sdk.results import Results
 from titan.sdk.runtime import default_link
 from titan.sdk.task.children import renamed
-from titan.sdk.task.context import attempt_id, identity
+from titan.sdk.task.context import identity, task_attempt
 from titan.sdk.task.looks import AskedFuture
 from titan.spec import dependencies
 from titan.spec.model import Call, JobSpec
@@ -159,7 +158,7 @@ class Edges:
             source = run, job = Elsewhere(str(given), given.node.id)
         else:
             raise TypeError(f"{given!r} is not the future of a call")
-        is_here = not run or (attempt_id(os.environ) and run == identity().run)
+        is_here = not run or (task_attempt() and run == identity().run)
         name = job if is_here else f"{job[:_NAME_CHARS]}.from.{run[-8:]}"
         if not is_here and place_of(self.sources.get(name, source)) != place_of(source):
             name = f"{job[:_NAME_CHARS]}.from.{run}"  # Two runs' IDs end alike.

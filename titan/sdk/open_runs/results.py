@@ -20,7 +20,7 @@ from titan.limits import CALL_UPLOADS_AT_ONCE, CLIENT_DEADLINE_S
 from titan.sdk.open_runs.edges import CallFuture, Source, error_of, until_ended
 from titan.sdk.results import Results
 from titan.sdk.task.call_order import current_order
-from titan.sdk.task.context import identity
+from titan.sdk.task.context import identity, task_attempt
 from titan.wire.messages import WatchRun
 
 if TYPE_CHECKING:
@@ -68,7 +68,7 @@ class RunResults:
         self._files = files
         self._order = current_order()
         # What an earlier attempt of a task has left may run again, which a follower may not know yet.
-        self._is_retry = bool(cluster.attempt) and identity().number > 1
+        self._is_retry = bool(task_attempt()) and identity().number > 1
         self._unconfirmed: set[str] = set()  # the cluster may not know them yet
         self._missed: set[str] = set()  # of those, the ones whose end may not be pushed
         self._watching: asyncio.Task[None] | None = None
@@ -124,7 +124,7 @@ class RunResults:
     async def _follow(self, waiting: Waiting) -> None:
         """Ends when an old master closes the watch, and in a task when it needs its slot back."""
         request = WatchRun(run=self.run, jobs=False, finished=True)
-        is_task = bool(self._cluster.attempt)
+        is_task = bool(task_attempt())
         async with contextlib.aclosing(self._cluster.watch(request)) as updates:
             async for update in updates:
                 views = _decode_results(update.results) if update.results else []
@@ -153,7 +153,7 @@ class RunResults:
     async def _resolve(self, views: list[ResultView]) -> None:
         if self._echo is not None:
             await self._echo.show_ended(self.run, views)
-        elif self._order is None:
+        elif not self._cluster.attempt:
             self._results.warn_of_output(self.run, views)
         large = []
         for view in views:

@@ -43,7 +43,7 @@ from titan.sdk.open_runs.unread_failures import PoolFuture, UnreadFailures
 from titan.sdk.runtime import runtime
 from titan.sdk.sending import upload_project
 from titan.sdk.task.call_order import current_order
-from titan.sdk.task.context import attempt_id
+from titan.sdk.task.context import task_attempt
 from titan.sdk.task.folder import changed_project
 from titan.sdk.user_code import main_guard, spawned_script
 from titan.sdk.user_code.projects import FunctionHome, bundle_here, home_in_module, is_installed
@@ -88,7 +88,7 @@ class OpenRun:
     ) -> None:
         if calls_max is not None and calls_max <= 0:
             raise ValueError("calls_max must be greater than 0")
-        if labels and attempt_id(os.environ):
+        if labels and task_attempt():
             raise UserError("labels: the calls would join this task's own run")
         main_guard.refuse_while_importing()
         spawned_script.rename()
@@ -130,7 +130,7 @@ class OpenRun:
         `CallFailed` if the job ended in another way. Raises `TypeError` if an argument cannot be
         serialized, and `RuntimeError` once the run is closed.
         """
-        is_nested = bool(attempt_id(os.environ))
+        is_nested = bool(task_attempt())
         future: CallFuture[R] = NestedFuture() if is_nested else PoolFuture(self._failures)
         self._submit(future, task, args, kwargs)
         if is_nested:
@@ -143,7 +143,7 @@ class OpenRun:
 
     def _unsent(self, name: str, error: Exception) -> Future[Any]:
         """Return the future of a call that could not be serialized. Nobody may ever look at it."""
-        if attempt_id(os.environ):  # its process may outlive the task
+        if task_attempt():  # its process may outlive the task
             warn("unsent_request", f"a call of {name} was not sent: {error}")
             self._failures.is_read = True
         future = PoolFuture[Any](self._failures)

@@ -29,6 +29,7 @@ from titan.limits import (
     OPEN_RUN_CALLS_MIN,
     OPEN_RUN_JOBS_MAX,
     OPEN_RUN_LEASE_S,
+    SERVICE_OPEN_RUN_JOBS_MAX,
     STAGE_JOBS_MAX,
 )
 from titan.project.bundle import Bundle
@@ -40,7 +41,7 @@ from titan.sdk.open_runs.files import CallFiles
 from titan.sdk.open_runs.held import HeldResults
 from titan.sdk.open_runs.results import Awaited, RunResults
 from titan.sdk.task.call_order import current_order, send_with_history
-from titan.sdk.task.context import identity, shared_by
+from titan.sdk.task.context import identity, is_service, shared_by, task_attempt
 from titan.spec.model import JobSpec
 from titan.spec.tolerance import CALLER
 from titan.spec.version_gates import Since
@@ -214,9 +215,10 @@ class Sender:
             one: one if isinstance(one, Uploaded) else Uploaded(*await cluster.put_project(one))
             for one in {call.project for call in batch}
         }
-        if self._current is not None and self._current.submitted >= OPEN_RUN_JOBS_MAX:
+        jobs_max = SERVICE_OPEN_RUN_JOBS_MAX if is_service() else OPEN_RUN_JOBS_MAX
+        if self._current is not None and self._current.submitted >= jobs_max:
             await self._close_run()
-        is_new = self._current is None and not cluster.attempt
+        is_new = self._current is None and not task_attempt()
         if is_new:
             self._project = projects[batch[0].project]
         specs = [self._spec(one, projects[one.project]) for one in batch]
@@ -230,7 +232,7 @@ class Sender:
         goes_by_run = self._keeps_files and all(it.call and it.call.serializer for it in specs)
         graphs, program = [call.graph for call in batch], "" if goes_by_run else execution()
         specs = list(await sending.prepare(cluster, graphs, specs, program=program))
-        is_for_caller = self.is_implicit and bool(cluster.attempt)
+        is_for_caller = self.is_implicit and bool(task_attempt())
         if not self.is_implicit and (order := current_order()) is not None:
             await order.warn_of_outdated(cluster, [one.node.id for one in batch])
         results = self._current or RunResults(
@@ -256,7 +258,7 @@ class Sender:
             results.withdraw(calls)
             # A notebook goes on after its run was cancelled, once the run's calls have ended.
             is_over = self.is_implicit and isinstance(error, Conflict) and not results.pending
-            if not (isinstance(error, NotFound) or is_over) or is_new or cluster.attempt:
+            if not (isinstance(error, NotFound) or is_over) or is_new or task_attempt():
                 raise
             self._current = None  # or its lease lapsed, and retention has deleted it
             await self._submit(batch)
@@ -323,7 +325,7 @@ class Sender:
         self._is_open, self._has_lapsed = True, False
 
     async def _close_run(self) -> None:
-        if self._cluster.attempt:
+        if task_attempt():
             return
         current, self._current = self._current, None
         if current is not None and self._is_open:
@@ -334,6 +336,7 @@ class Sender:
 
     async def _report_handled(self, run: RunId) -> None:
         names = sorted(self.seen) if self.has_program_succeeded() else []
+        self.seen.difference_update(names)
         renewal = KeepRunOpen(run=run, open_ms=round(OPEN_RUN_LEASE_S * 1000))
         for start in range(0, len(names), STAGE_JOBS_MAX):
             part = tuple(names[start : start + STAGE_JOBS_MAX])
@@ -342,7 +345,7 @@ class Sender:
     async def _cancel(self) -> None:
         with _logged("calls may still be running"):
             for results in list(self._runs):
-                if not self._cluster.attempt:
+                if not task_attempt():
                     await self._cluster.operations.cancel(results.run)
                     continue
                 for name in list(results.pending):

@@ -25,6 +25,7 @@ from titan.api.waits import Wait
 from titan.errors import Conflict, LimitExceeded, UserError
 from titan.ids import AttemptId, JobId, RunId
 from titan.limits import APPROVAL_REQUEST_BYTES_MAX, DURATION_MS_MAX
+from titan.sdk.task.context import current_messages, is_service
 from titan.sdk.task.step_keys import Keyed
 from titan.sdk.task.steps import running_step
 from titan.spec import gates
@@ -152,19 +153,20 @@ class Request:
 
     async def _ask(self) -> str:
         gate = f"{self._gate.id}-{uuid.uuid4().hex[:10]}"
-        running_step().messages.append(("request", self._gate.hitl_message, gate))
+        _add_message("request", self._gate.hitl_message, gate=gate)
         return gate
 
     async def _decide(self, gate: JobId) -> Approval:
-        run, doing = RunId(self._me.run), running_step()
+        run = RunId(self._me.run)
         message = (await self._steps.secrets()).masked(self._gate.hitl_message)
         spec = msgspec.structs.replace(self._gate, id=gate, hitl_message=message)
         addition = AddJobs(run=run, jobs=(spec,), is_request=True)
         await self._cluster.write(addition, attempt=AttemptId(self._me.attempt))
-        doing.close()  # A suspension loses nothing of this step.
+        if not is_service():
+            running_step().close()  # A suspension loses nothing of this step.
         approval = _approval_of(await self._decided(GetGate(run=run, gate=gate)))
         text = "; ".join(filter(None, (approval.reason, gates.answers_text(approval.answers))))
-        doing.messages.append(("approved" if approval else "denied", text, gate))
+        _add_message("approved" if approval else "denied", text, gate=gate)
         return approval
 
     async def _decided(self, query: GetGate) -> GateView:
@@ -180,6 +182,11 @@ class Request:
                         view = await self._cluster.read(query, GateView)
                         if JobState(view.state).is_over:
                             return view
+
+
+def _add_message(role: str, text: str, *, gate: str) -> None:
+    if (messages := current_messages.get()) is not None:  # A service has no conversation.
+        messages.append((role, text, gate))
 
 
 def _approval_of(gate: GateView) -> Approval:

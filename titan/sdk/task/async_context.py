@@ -40,7 +40,7 @@ from titan.sdk.store_arguments import Fence
 from titan.sdk.task import step_streams
 from titan.sdk.task.approvals import Approval, Request, declare_gate
 from titan.sdk.task.call_order import current_order
-from titan.sdk.task.context import Identity, TaskFacts, identity, shared_by
+from titan.sdk.task.context import Identity, TaskFacts, identity, is_service, shared_by
 from titan.sdk.task.history import History
 from titan.sdk.task.step_keys import split_key
 from titan.sdk.task.steps import Doing, Steps, count_units
@@ -176,6 +176,8 @@ class AsyncTaskContext(TaskFacts):
         superseded.
         """
         work, given = split_key(work, kwargs)
+        if is_service():
+            return cast("T", await _result_of(work, args, given))
         doing = self.steps.name(name, work, args, given)
         async with doing.in_turn(lambda: self.steps.recall(doing)):
             return cast(
@@ -184,12 +186,7 @@ class AsyncTaskContext(TaskFacts):
 
     async def _do(self, doing: Doing, work: Callable[..., Any], args: Any, given: Any) -> Any:
         with doing:
-            value: Any
-            if inspect.iscoroutinefunction(work):
-                value = await work(*args, **given)
-            else:
-                value = await asyncio.to_thread(work, *args, **given)
-                value = await value if inspect.isawaitable(value) else value
+            value = await _result_of(work, args, given)
         commit = functools.partial(self.steps.end, doing)
         if not step_streams.is_stream(value):
             return await commit(value)
@@ -354,6 +351,13 @@ class AsyncTaskContext(TaskFacts):
                     hint="everyone who can view the run can read its outputs; leave the secret out",
                 )
         return await self._cluster.write(command, attempt=AttemptId(self.attempt))
+
+
+async def _result_of(work: Callable[..., Any], args: Any, kwargs: Any) -> Any:
+    if inspect.iscoroutinefunction(work):
+        return await work(*args, **kwargs)
+    value = await asyncio.to_thread(work, *args, **kwargs)
+    return await value if inspect.isawaitable(value) else value
 
 
 def _signal(view: SignalView) -> Signal:

@@ -49,7 +49,7 @@ from titan.sdk.runtime import default_link
 from titan.sdk.task.blocking import Blocking
 from titan.sdk.task.call_versions import CallVersions
 from titan.sdk.task.children import is_call, variant_of
-from titan.sdk.task.context import attempt_id, current_step, identity, shared_by
+from titan.sdk.task.context import current_step, identity, shared_by, task_attempt
 from titan.sdk.task.history import UNDONE, History
 from titan.sdk.task.holding import has_old_records, hold
 from titan.sdk.task.retried_errors import error_chain
@@ -573,8 +573,8 @@ async def read_earlier(cluster: Cluster) -> EarlierCalls:
 
 
 def current_order() -> CallOrder | None:
-    """That of the attempt which this process is; None outside a task."""
-    attempt = attempt_id(os.environ)
+    """That of the attempt which this process is; None outside a task, as in a service."""
+    attempt = task_attempt()
     return _of(attempt) if attempt else None
 
 
@@ -584,7 +584,7 @@ def used_order() -> CallOrder | None:
         return current_order()
     if not _current:
         return None
-    attempt = attempt_id(os.environ)
+    attempt = task_attempt()
     _forget_others(attempt)
     return _current.get(attempt)
 

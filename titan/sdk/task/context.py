@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from titan.common.singletons import OVERLAPPING, OverlappingCall, attempt_variables, per_attempt
 from titan.errors import UserError
 from titan.sdk.runtime import runtime
+from titan.spec.call_marks import SERVICE_VARIABLE
 
 if TYPE_CHECKING:
     from titan.sdk.sync_client import TaskContext
@@ -163,7 +164,7 @@ class TaskFacts:
         if (messages := current_messages.get()) is not None:
             label = str(name) if arguments is None else ToolCall(str(name), arguments)
             messages.append((role, content, label))
-        elif STAND_IN.task is None:
+        elif STAND_IN.task is None and not is_service():
             raise UserError("add_message must be called inside a step, with which it is recorded")
 
     @property
@@ -234,6 +235,20 @@ def attempt_id(environment: Mapping[str, str]) -> int:
             "a function with batch can use the cluster only in its setup",
         )
     return _number(environment, "TITAN_ATTEMPT")
+
+
+def task_attempt() -> int:
+    """Return this process's attempt if a later one may replay it, and otherwise 0.
+
+    Only such a task records steps and waits, and adds its calls to its own run. A restarted service
+    serves other requests, so it does all of that as a program outside a job does.
+    """
+    return 0 if is_service() else attempt_id(os.environ)
+
+
+def is_service() -> bool:
+    """Return whether this process belongs to a service."""
+    return SERVICE_VARIABLE in os.environ
 
 
 def _number(environment: Mapping[str, str], name: str) -> int:

@@ -9,7 +9,7 @@ from types import FunctionType
 from typing import Any, Final, ParamSpec, TypeVar, cast, overload
 
 from titan.common.singletons import OVERLAPPING
-from titan.sdk.task.context import STAND_IN, attempt_id, current
+from titan.sdk.task.context import STAND_IN, current, task_attempt
 from titan.sdk.task.step_keys import NO_KEY, Keyed, split_key, unwrapped
 
 P = ParamSpec("P")
@@ -71,8 +71,8 @@ def step(name: str, work: Any = _NO_WORK, /, *args: Any, **kwargs: Any) -> Any:
 
     Later attempts of the job, on any worker, get the recorded result without calling `work`. If
     `work` is an `async def`, await the step. If it returns a stream, the items are recorded once all
-    have been read. Outside a task, this simply calls `work`. Raises `Conflict` if the attempt has been
-    superseded.
+    have been read. Outside a task and in a service, this simply calls `work`. Raises `Conflict` if the
+    attempt has been superseded.
 
     Options come before the function: `step(name, key=turn)(work, *args)`.
 
@@ -94,7 +94,7 @@ def step(name: str, work: Any = _NO_WORK, /, *args: Any, **kwargs: Any) -> Any:
     work, kwargs = split_key(work, kwargs)
     if STAND_IN.task is not None:
         return STAND_IN.task.step(name, work, *args, **kwargs)
-    if not attempt_id(os.environ):
+    if not task_attempt():
         return work(*args, **kwargs)
     if is_async(work):
         return _awaited(name, work, args, kwargs)

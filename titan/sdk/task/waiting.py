@@ -19,6 +19,7 @@ import msgspec
 
 from titan.api.steps import DEADLINE_OF, WAIT_FOR
 from titan.api.waits import Wait
+from titan.ids import AttemptId
 from titan.limits import (
     CATCH_UP_WAIT_S,
     FIRST_LOOK_S,
@@ -27,7 +28,7 @@ from titan.limits import (
     LEND_AFTER_S,
     RESUMED_LOOK_S,
 )
-from titan.sdk.task.context import MAY_SUSPEND, current_step, identity, shared_by
+from titan.sdk.task.context import MAY_SUSPEND, current_step, identity, shared_by, task_attempt
 from titan.sdk.task.lending import Lender
 from titan.sdk.transport.thread_loop import BLOCKS_MAIN
 
@@ -186,7 +187,7 @@ class Waits:
             shared_by(self._lender.attempt).background_locks.discard(claim)
 
     def _own_lender(self) -> Lender | None:
-        attempt = self._cluster.attempt
+        attempt = AttemptId(task_attempt())
         if not attempt or os.environ.get(_LENDS) != "1":
             return None
         if self._lender is None or self._lender.attempt != attempt:
@@ -201,7 +202,7 @@ class Waits:
 
     async def begin(self, what: Wait, timeout_s: float | None = None) -> Waiting:
         """Raises `TimeoutError` when the same wait of an earlier attempt has."""
-        attempt, lender = self._cluster.attempt, self._own_lender()
+        attempt, lender = task_attempt(), self._own_lender()
         waiting = Waiting(what, timeout_s, lender)
         if lender is not None and shared_by(attempt).suspend_after_s < math.inf and not what.lock:
             from titan.sdk.task.steps import Steps

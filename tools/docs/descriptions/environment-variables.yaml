@@ -38,6 +38,7 @@ Set for jobs:
   TITAN_RUN_INTERVAL_END: The run's own scheduled time.
   TITAN_EDITION: Always `3`. It makes the previous release of Titan in the job's own environment behave like this one.
   TITAN_JOB_ID: ID of the job.
+  TITAN_IS_SERVICE: Is `1` in a service, so that the SDK [replays nothing](services.md#calls-from-a-service) there.
   TITAN_ATTEMPT: ID of the attempt, unique in the cluster.
   TITAN_ATTEMPT_NUMBER: Starts at 1. Lost and retracted attempts count, so this is not a retry count.
   TITAN_FENCE: Fencing token that increases with each attempt, so external systems can reject older ones.

@@ -64,6 +64,7 @@ Runs:
   STREAM_STOP_CHECK_S: Least time between two checks whether a generator was stopped
   STREAM_PAUSE_S: Pause between two batches of a stream
   OPEN_RUN_JOBS_MAX: Calls of an executor before it starts a new run
+  SERVICE_OPEN_RUN_JOBS_MAX: Calls of a service's process before it starts a new run
   CALL_WAIT_S: How long a master holds one request for the end of a detached call
   DETACHED_INPUTS_MAX: Calls that one detached call depends on
   CALL_WAITS_MAX: Futures by ID that one client waits for at once; further ones take turns
