@@ -170,8 +170,6 @@ class Trial:
     def _set_up(self) -> None:
         home = self.site.home
         shutil.copytree(PROJECT, self.project)
-        if self._upgrades:  # Release 0.6.0 behaves like this one only in such a project.
-            (self.project / "pyproject.toml").write_text("[tool.titan]\nedition = 3\n")
         self.site.found()
         (roots,) = home.glob("ada/**/roots.pem")
         os.environ["TITAN_CREDENTIALS"] = str(roots.parent)

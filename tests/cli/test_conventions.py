@@ -18,7 +18,7 @@ ROOT = Path(__file__).parents[2]
 INTERNAL = {  # Only Titan's own processes pass these to each other.
     "node": ("--temporary", "--die-with-parent"),
     "master": ("--temporary", "--die-with-parent"),
-    "worker": ("--temporary", "--die-with-parent", "--launch", "--launched-in", "--capability"),
+    "worker": ("--temporary", "--die-with-parent", "--launch", "--launched-in"),
     "up": ("--ready-fd",),
 }
 

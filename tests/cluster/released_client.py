@@ -32,23 +32,23 @@ async def main(masters: str, ledger: str) -> None:
 
     async def submit() -> None:
         first = TitanJob("first", command=f"{NOTE}{ledger}; sleep 0.2")
-        then = TitanJob("then", command=f"{NOTE}{ledger}", parents=["first"])
-        runs.append(await client.submit_dag("load", [first, then]))
+        then = TitanJob("then", command=f"{NOTE}{ledger}", depends_on=["first"])
+        runs.append(await client.runs.submit("load", [first, then]))
 
     async def count() -> None:
         nonlocal counted
-        await client.store_incr("counted")
+        await client.store.incr("counted")
         counted += 1
 
     async def read() -> None:
-        await client.list_runs(limit=5)
-        await client.store_get("counted")
+        await client.runs.list(limit=5)
+        await client.store.get("counted")
 
     async def be_refused() -> None:
         for request in (
-            lambda: client.submit_saved_dag("typed", parameters={"count": "größe"}),
-            lambda: client.submit_saved_dag("absent"),
-            lambda: client.store_sadd("counted", "größe"),
+            lambda: client.pipelines.run("typed", parameters={"count": "größe"}),
+            lambda: client.pipelines.run("absent"),
+            lambda: client.store.sadd("counted", "größe"),
         ):
             try:
                 failed.append(f"not refused: {await request()}")
@@ -65,15 +65,15 @@ async def main(masters: str, ledger: str) -> None:
 
     async with AsyncClient(masters) as client:
         tick = f'echo "tick/$TITAN_PARAM_scheduled_time_ms" >> {ledger}'
-        await client.save_dag("tick", [TitanJob("tick", command=tick)])
+        await client.pipelines.set("tick", [TitanJob("tick", command=tick)])
         typed = {"count": {"type": "int"}}
-        await client.save_dag("typed", [TitanJob("a", command="true")], parameters=typed)
-        await client.set_schedule("tick", "* * * * * *", catchup="all")
+        await client.pipelines.set("typed", [TitanJob("a", command="true")], parameters=typed)
+        await client.schedules.set("tick", "* * * * * *", catchup="all")
         await count()
         await asyncio.gather(
             again(be_refused, 0.5), again(submit, 1.0), again(count, 0.05), again(read, 0.4)
         )
-        await client.pause_schedule("tick")
+        await client.schedules.pause("tick")
         ends = [await run.wait(timeout=60) for run in runs]
     states = {str(run): end for run, end in zip(runs, ends, strict=True)}
     sys.stdout.write(

@@ -30,7 +30,7 @@ touch {folder}/$TITAN_JOB_ID.ended
 
 
 def hold(folder: str, name: str) -> None:
-    assert __version__ == "0.6.0", "the call must run in the release"
+    assert __version__ == "0.7.0", "the call must run in the release"
     print("before", flush=True)
     with Path(folder, "starts").open("a") as starts:
         print(name, file=starts)
@@ -40,31 +40,31 @@ def hold(folder: str, name: str) -> None:
     Path(folder, f"{name}.ended").touch()
 
 
-@task(retries=0)
+@task
 def echo(folder: str, name: str, value: object) -> object:
     hold(folder, name)
     return value
 
 
-@task(retries=0)
+@task
 def large(folder: str) -> bytes:
     hold(folder, "large")
     return bytes(LARGE_BYTES)
 
 
-@task(retries=0)
+@task
 async def in_loop(folder: str) -> int:
     await asyncio.to_thread(hold, folder, "async")
     return 3
 
 
-@task(retries=0, serializer="cloudpickle")
+@task(serializer="cloudpickle")
 def third(folder: str) -> Fraction:
     hold(folder, "pickled")
     return Fraction(1, 3)
 
 
-@task(retries=0)
+@task
 def raises(folder: str) -> None:
     hold(folder, "raises")
     raise KeyError("k")
@@ -74,24 +74,24 @@ def main(folder: str) -> None:
     # A closure is stored as a pickle. The next worker loads it, and the results that it takes.
     scale = Fraction(6)
 
-    @task(retries=0, serializer="cloudpickle")
+    @task(serializer="cloudpickle")
     def combine(numbers: list[int], data: bytes, share: Fraction) -> list[int]:
         return [*numbers, len(data), int(share * scale)]
 
     client, script = TitanClient(), SCRIPT.format(folder=folder)
-    commands = [TitanJob(name, command=script, retries=0) for name in ("early-command", "command")]
-    processes = client.submit_dag("commands", commands)
+    commands = [TitanJob(name, command=script) for name in ("early-command", "command")]
+    processes = client.runs.submit("commands", commands)
     with pipeline("calls") as calls:
         numbers = [
-            echo.options(job_id="early-call")(folder, "early-call", 1),
-            echo.options(job_id="call")(folder, "call", 2),
-            in_loop.options(job_id="async")(folder),
-            echo.options(job_id="isolated", isolated=True)(folder, "isolated", 4),
+            echo.options(id="early-call")(folder, "early-call", 1),
+            echo.options(id="call")(folder, "call", 2),
+            in_loop.options(id="async")(folder),
+            echo.options(id="isolated", isolated=True)(folder, "isolated", 4),
         ]
-        combined = combine(numbers, large(folder), third.options(job_id="pickled")(folder))
+        combined = combine(numbers, large(folder), third.options(id="pickled")(folder))
     run, failing = calls.submit(client), client.submit(raises, folder)
     report = {"combined": run.result(combined), "state": processes.wait()}
-    report["outputs"] = [client.get_result(processes, one.id) for one in commands]
+    report["outputs"] = [client.jobs.result(processes, one.id) for one in commands]
     try:
         failing.result()
     except CallFailed as error:

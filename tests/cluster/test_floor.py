@@ -11,7 +11,7 @@ import pytest
 
 from tests.cluster import forks
 from tests.cluster.cluster import Cluster, Member, kill, running, titan, wait_until
-from tests.cluster.test_upgrade import checkout
+from tests.cluster.test_upgrade import LATEST, RELEASE_0_6, checkout
 from titan.api import commands
 from titan.api.masters import version_of
 from titan.cli.local import quiet_ports
@@ -20,14 +20,12 @@ from titan.wire.floor import FLOOR
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400)]
 
-TOO_OLD: Final = "7743a02b01bf6af081cd6b689ee48d35154ff4fd"  # release 0.5.0
-PREVIOUS: Final = "16af812faad765dcec972d248afa6e7db39a8d8c"  # release 0.6.0
 PATIENCE_S: Final = 90.0
 
 
 @pytest.fixture(scope="module")
 def old():
-    env = checkout(TOO_OLD)
+    env = checkout(RELEASE_0_6)
     with forks.of_release(env):
         yield env
 
@@ -70,7 +68,12 @@ async def test_an_old_client_and_an_old_worker_show_the_upgrade_step(tmp_path, o
         worker = worker.with_options("--masters", cluster.addresses[0], env=old)
         worker.start()
         try:
-            await logged(worker, "WARNING", "this worker runs Titan 0.5.0", "restart the worker")
+            await logged(
+                worker,
+                "WARNING",
+                f"this worker runs Titan before {FLOOR.name}",
+                "restart the worker",
+            )
             assert worker.is_alive, "it keeps its jobs until it is upgraded"
             assert await cluster.list_workers() == []
         finally:
@@ -78,7 +81,7 @@ async def test_an_old_client_and_an_old_worker_show_the_upgrade_step(tmp_path, o
 
 
 async def test_the_previous_release_reads_and_checks_the_cluster(tmp_path):
-    previous = checkout(PREVIOUS)
+    previous = checkout(LATEST)
     async with running(Cluster(tmp_path, masters=1, workers=1, slots=1)) as cluster:
         code, said = await released_titan(previous, cluster, "run", "--", "echo", "hello")
         assert (code, "hello" in said) == (0, True), said
@@ -93,7 +96,7 @@ async def test_an_old_cluster_upgrades_by_stopping_all_masters(tmp_path, old):
     cluster.masters[:] = [one.with_options(env=old) for one in today]
     cluster.processes.start()
     try:
-        await logged(cluster.workers[0], "WARNING", "cluster version 10", "stop all masters")
+        await logged(cluster.workers[0], "WARNING", "cluster version 11", "stop all masters")
         assert (await released_titan(old, cluster, "store", "set", "kept", "yes"))[0] == 0
         code, _, said = await titan("runs", env={"TITAN_MASTERS": ",".join(cluster.addresses)})
         assert code == 77
@@ -105,7 +108,7 @@ async def test_an_old_cluster_upgrades_by_stopping_all_masters(tmp_path, old):
         for at in (0, 1):
             cluster.masters[at] = today[at]
             today[at].start()
-        await logged(cluster.masters[2], "WARNING", "cluster version 10", "stop all masters")
+        await logged(cluster.masters[2], "WARNING", f"before {FLOOR.name}", "stop all masters")
         await wait_until(lambda: version(cluster), FLOOR.version.__eq__, timeout_s=PATIENCE_S)
         assert await cluster.client.store.get("kept") == "yes"
         await run_a_job(cluster)
@@ -147,7 +150,7 @@ async def test_a_restarted_master_of_the_previous_release_is_not_taken_for_an_ol
         status = json.loads(await does("cluster", "status", "--json"))
         return sum(not one["is_learner"] for one in status["masters"])
 
-    members = [previous := master("previous", first, "--tls", env=checkout(PREVIOUS))]
+    members = [previous := master("previous", first, "--tls", env=checkout(LATEST))]
     previous.start()
     try:
         await logged(previous, "titan-join-master", "titan-join-admin")

@@ -1,4 +1,4 @@
-"""`titan cluster upgrade` and `finalize`, beginning with running masters of 0.6.0."""
+"""`titan cluster upgrade` and `finalize`, beginning with running masters of 0.7.0."""
 
 import json
 
@@ -16,7 +16,7 @@ from titan.wire.messages import SnapshotTaken, TakeSnapshot
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400)]
 
-OLD, NEW = "0.6.0", __version__
+OLD, NEW = "0.7.0", __version__
 
 
 @pytest.fixture
@@ -78,7 +78,7 @@ async def test_an_upgrade_is_held_rolled_back_and_finalized(tmp_path, old):
     operator, client = Operator(cluster, old), cluster.client
     async with running(cluster):
         first = await operator.ask("upgrade")
-        assert (first["version"], first["is_held"], len(first["warnings"])) == (11, True, 1)
+        assert (first["version"], first["is_held"], len(first["warnings"])) == (12, True, 1)
         assert [one["release"] for one in first["machines"]] == [OLD] * 4
 
         step = await operator.next_step()
@@ -91,8 +91,8 @@ async def test_an_upgrade_is_held_rolled_back_and_finalized(tmp_path, old):
         assert (await operator.run("finalize", "--allow-older-workers"))[0] == Conflict.exit_code
         assert await operator.follow(until="finalize") == ["master", "master", "worker"]
 
-        await client._ask(TakeSnapshot(), SnapshotTaken)  # 0.6.0 has to open it
-        assert await operator.version() == 11
+        await client._ask(TakeSnapshot(), SnapshotTaken)  # 0.7.0 has to open it
+        assert await operator.version() == 12
 
         assert await operator.follow("--rollback", until="none") == ["worker", *["master"] * 3]
         assert not (await operator.ask("upgrade", "--rollback"))["is_held"]
@@ -100,8 +100,8 @@ async def test_an_upgrade_is_held_rolled_back_and_finalized(tmp_path, old):
         assert await run.wait(timeout=PATIENCE_S) == "COMPLETED"
 
         assert await operator.follow(until="finalize") == [*["master"] * 3, "worker"]
-        assert await operator.version() == 11
-        for before in (11, commands.VERSION):
+        assert await operator.version() == 12
+        for before in (12, commands.VERSION):
             found = await operator.ask("finalize")
             assert found == {"version": commands.VERSION, "previous_version": before}
         assert (await operator.run("upgrade", "--rollback"))[0] == Conflict.exit_code

@@ -1,6 +1,7 @@
-"""Tasks that 0.6.0 has suspended: those with records of edition 1 are held, and all others resume."""
+"""Tasks that one release has suspended and another resumes: they are held, or repeat no step."""
 
 import asyncio
+import contextlib
 import json
 import os
 import sys
@@ -8,7 +9,7 @@ import sys
 import pytest
 
 from tests.cluster import test_upgrade as upgrade
-from tests.cluster.cluster import Cluster, running, titan, wait_until
+from tests.cluster.cluster import Cluster, kill, running, titan, wait_until
 from tests.cluster.test_upgrade import PATIENCE_S
 from titan import __version__
 from titan.api import old_records
@@ -17,7 +18,7 @@ from titan.cli.submit.interrupts import Gate
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(400)]
 
-OLD, NEW = "0.6.0", __version__
+OLD, LATEST, NEW = "0.6.0", "0.7.0", __version__
 HEAD = """
 import os
 from pathlib import Path
@@ -56,7 +57,6 @@ HELD = {
     "large": WRITES.replace("10", "100_000"),  # Its record is a blob.
     "reverse": f"use_edition(1); {WRITES}",
     "function": TASK,
-    "early": WRITES,
 }
 RESUMED = {
     "plain": 'step("first", effect, "first"); wait(); step("then", effect, "then")',
@@ -81,11 +81,16 @@ step("last", effect, "last")
 
 @pytest.fixture
 def old():
+    yield from upgrade.forked(upgrade.RELEASE_0_6)
+
+
+@pytest.fixture
+def latest():
     yield from upgrade.forked(upgrade.LATEST)
 
 
 class Site:
-    """A cluster of 0.6.0 with one project for each program."""
+    """A cluster of an earlier release with one project for each program."""
 
     def __init__(self, folder, old):
         self.folder, self.old, self.runs = folder, old, {}
@@ -113,7 +118,10 @@ class Site:
             await self.titan("deploy", "program.py:program", env=self.old, cwd=project)
             words = ("run", "program", "--detach")
         await self.titan(*words, env=self.old, cwd=project)
-        runs = {run.id for run in await self.client.runs.list()}
+        await self.note_run(name)
+
+    async def note_run(self, name):
+        runs = {run["id"] for run in json.loads(await self.titan("runs", "--json", env=self.old))}
         (self.runs[name],) = runs - set(self.runs.values())
 
     async def job(self, name):
@@ -143,9 +151,38 @@ class Site:
         members[0] = await upgrade.replace(members[0], new)
         await self.cluster.wait_ready(timeout_s=PATIENCE_S)
 
+    @contextlib.asynccontextmanager
+    async def running_0_6_0(self):
+        """Only that release's command line can reach the cluster until `leave_0_6_0`."""
+        self.cluster.processes.start()
+        try:
+            await self.shows("online", "workers", "list")
+            yield
+        except AssertionError:
+            self.cluster.show_logs()
+            raise
+        finally:
+            await self.cluster.stop()
+
+    async def shows(self, text, *words):
+        env = {**self.old, "TITAN_MASTERS": self.cluster.addresses[0]}
+        await wait_until(
+            lambda: titan(*words, env=env, timeout_s=PATIENCE_S),
+            lambda ended: text in ended[1],
+            timeout_s=2 * PATIENCE_S,
+        )
+
+    async def leave_0_6_0(self):
+        masters, workers = self.cluster.masters, self.cluster.workers
+        kill(workers[0])
+        kill(masters[0])
+        masters[0], workers[0] = self.new_master, self.new_worker
+        self.cluster.processes.start()
+        await self.cluster.wait_ready(timeout_s=PATIENCE_S)
+
     async def held(self):
         items = (await self.client.get_attention()).items
-        runs = {item.run for item in items if "edition 1 or 2" in item.cause}
+        runs = {item.run for item in items if item.cause == old_records.CAUSE}
         assert len(runs) == len(items), items
         return {name for name, run in self.runs.items() if run in runs}
 
@@ -153,31 +190,20 @@ class Site:
 async def test_only_tasks_with_old_records_are_held_and_none_repeats_a_step(tmp_path, old):
     site = Site(tmp_path, old)
     cluster, runs = site.cluster, site.runs
-    async with running(cluster):
+    async with site.running_0_6_0():
         for name, body in (HELD | RESUMED).items():
             await site.deploy(name, body)
-        for name in runs:
-            await site.suspended(name, times=1)
-        await site.titan("pause", "--all")
+        for run in runs.values():
+            await site.shows("suspended: waiting for signal", "why", run, "program")
+        await site.titan("pause", "--all", env=old)
         await site.deploy("queued", QUEUED)
-        await site.titan("pause", runs["queued"])
-        await site.titan("resume", "--all")
+        await site.titan("pause", runs["queued"], env=old)
+        await site.titan("resume", "--all", env=old)
         before = {name: site.effects(name) for name in HELD}
 
-        # A leader of 0.6.0 gives them to a new worker.
-        listed = json.loads(await site.titan("cluster", "upgrade", "--json"))
-        assert runs["large"] in await site.titan("cluster", "upgrade")
-        await site.replace(cluster.workers, site.new_worker)
-        await site.signal("early", "function")
-        for name in "early", "function":
-            await site.suspended(name, times=3)
-        assert {one["run"] for one in listed["old_tasks"]} == {runs[name] for name in HELD}
-        assert listed["old_pipelines"] == [{"namespace": "default", "name": "program"}]
-
-        await site.replace(cluster.masters, site.new_master)
-        await site.titan("cluster", "finalize")
+        await site.leave_0_6_0()
         assert await site.held() == set(HELD) - {"large"}
-        await site.signal(*HELD.keys() - {"early", "function"}, *RESUMED)
+        await site.signal(*HELD, *RESUMED)
         for name in RESUMED:
             assert await site.completes(name) == [f"first {OLD}", f"then {NEW}"]
         await site.suspended("large", times=2)
@@ -187,9 +213,9 @@ async def test_only_tasks_with_old_records_are_held_and_none_repeats_a_step(tmp_
         assert f"titan cancel {runs['writes']}" in why
         assert "write" in await site.titan("steps", runs["writes"])
         await site.titan("steps", runs["calls"])  # The task stands for its calls.
-        assert "edition 1 or 2" in await site.titan("status", runs["writes"])
+        assert old_records.CAUSE in await site.titan("status", runs["writes"])
 
-        for name in "cancelled", "restarted", "early", "function":
+        for name in "cancelled", "restarted", "function":
             await site.titan("cancel", runs[name])
             assert (await cluster.wait_over(runs[name], timeout_s=PATIENCE_S)).state == "CANCELLED"
         for name, options in ("cancelled", []), ("restarted", ["--start-over"]):
@@ -209,13 +235,8 @@ async def test_only_tasks_with_old_records_are_held_and_none_repeats_a_step(tmp_
             assert site.effects(name) == before[name]
         for name in set(waiting) - {"large"}:
             await site.suspended(name, times=1)
-
-        # A worker of 0.6.0 finishes them, and also follows the records of today's code.
-        await site.replace(cluster.workers, site.old_worker)
-        for name in waiting:
-            assert await site.completes(name) == [f"first {OLD}", f"then {OLD}"]
         await site.signal("queued", signal="last")
-        effects = [f"first {NEW}", f"handler {NEW}", f"then {NEW}", f"last {OLD}"]
+        effects = [f"{name} {NEW}" for name in ("first", "handler", "then", "last")]
         assert await site.completes("queued") == effects
 
 
@@ -235,24 +256,16 @@ async def test_a_detached_task_that_was_sent_by_value_can_start_over(tmp_path, o
     cluster = site.cluster
     head = HEAD.replace("EFFECTS", str(tmp_path / "sent.effects"))
     (project := tmp_path / "sent").mkdir()
-    async with running(cluster):
+    async with site.running_0_6_0():
         env = {**os.environ, **old, "TITAN_MASTERS": cluster.addresses[0]}
         words = sys.executable, "-c", head + DETACHED
         sender = await asyncio.create_subprocess_exec(*words, env=env, cwd=project)
         assert await sender.wait() == 0
-        run = site.runs["sent"] = (await site.client.runs.list())[0].id
-        await site.suspended("sent", times=1)
-        await site.replace(cluster.masters, site.new_master)
-        await site.titan("cluster", "finalize", "--allow-older-workers")
-
-        assert await site.held() == set()
-        listed = json.loads(await site.titan("cluster", "upgrade", "--json"))
-        assert ([one["run"] for one in listed["old_tasks"]], listed["is_held"]) == ([run], False)
-        assert "keep one worker of 0.6.0" in listed["next"]["text"]
-
-        await site.replace(cluster.workers, site.new_worker)
+        await site.note_run("sent")
+        await site.shows("suspended: waiting for signal", "why", run := site.runs["sent"])
+        await site.leave_0_6_0()
         await wait_until(site.held, lambda held: held == {"sent"}, timeout_s=PATIENCE_S)
-        for options, told in (["--clean-up"], "waits for a worker of 0.6.0"), ([], "only a worker"):
+        for options, told in (["--clean-up"], "until its hold ends"), ([], "no compensations"):
             code, _, err = await titan("cancel", run, *options, "--masters", cluster.addresses[0])
             assert (code, told in err, "rerun" in err) == (0, True, False), err
         assert (await cluster.wait_over(run, timeout_s=PATIENCE_S)).state == "CANCELLED"
@@ -260,6 +273,71 @@ async def test_a_detached_task_that_was_sent_by_value_can_start_over(tmp_path, o
         await site.signal("sent")
         # Its pickle holds the sender's `__version__`.
         assert await site.completes("sent") == [f"first {OLD}", f"first {OLD}", f"then {OLD}"]
+
+
+# Whatever makes this release refuse the records, the previous one does not know of it.
+REFUSES = f"""
+from titan.api import old_records
+if __version__ == "{NEW}":
+    old_records.has_old_entries = lambda history: True
+{RESUMED["plain"]}
+"""
+
+
+async def test_the_previous_release_finishes_a_task_that_this_one_refuses(tmp_path, latest):
+    site = Site(tmp_path, latest)
+    cluster = site.cluster
+    async with running(cluster):
+        await site.deploy("refused", REFUSES)
+        await site.suspended("refused", times=1)
+        await site.replace(cluster.masters, site.new_master)
+        await site.replace(cluster.workers, site.new_worker)
+        await site.signal("refused")
+        await site.suspended("refused", times=2)
+        assert await site.held() == {"refused"}
+
+        await site.titan("pause", "--all")
+        await site.replace(cluster.workers, site.old_worker)
+        assert await site.held() == set()
+        listed = json.loads(await site.titan("cluster", "upgrade", "--json"))
+        assert [one["run"] for one in listed["old_tasks"]] == [site.runs["refused"]]
+        assert not listed["is_held"]
+        assert f"keep one worker of {LATEST}" in listed["next"]["text"]
+        await site.titan("resume", "--all")
+        assert await site.completes("refused") == [f"first {LATEST}", f"then {LATEST}"]
+
+
+WITH_PLAIN_KEYS = f"""
+step("first", effect, "first")
+if __version__ == "{NEW}":
+    from titan.api.steps import PLAIN_KEYS, RecordStep
+    note = RecordStep(key="", name="", work="", history={{PLAIN_KEYS: b""}})
+    current()._call(current()._there()._write(note))
+wait()
+step("then", effect, "then")
+wait("last")
+step("last", effect, "last")
+"""
+
+
+async def test_a_rollback_repeats_no_step_of_this_release(tmp_path, latest):
+    site = Site(tmp_path, latest)
+    cluster = site.cluster
+    cluster.workers[0] = site.new_worker
+    async with running(cluster):
+        await site.deploy("plain", WITH_PLAIN_KEYS)
+        await site.suspended("plain", times=1)
+        await site.signal("plain")  # A leader of the previous release starts it again.
+        await site.suspended("plain", times=2)
+
+        await site.replace(cluster.workers, site.old_worker)
+        await site.signal("plain", signal="last")
+        await site.suspended("plain", times=3)
+        await site.replace(cluster.masters, site.new_master)
+        assert (await site.client.jobs.why(site.runs["plain"], "program")).code == "version"
+
+        await site.replace(cluster.workers, site.new_worker)
+        assert await site.completes("plain") == [f"{it} {NEW}" for it in ("first", "then", "last")]
 
 
 # The leader does not look for old calls below a job of edition 3.

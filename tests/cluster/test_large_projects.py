@@ -6,8 +6,7 @@ import tarfile
 import pytest
 
 from tests.cluster.cluster import Cluster, running
-from tests.cluster.test_floor import PREVIOUS
-from tests.cluster.test_upgrade import checkout, replace
+from tests.cluster.test_upgrade import LATEST, checkout, replace
 from tests.spec.test_split_bundles import generate
 from titan.api.pipelines import GetPipeline, PipelineView
 
@@ -50,6 +49,6 @@ async def test_edits_reach_current_and_released_workers(tmp_path):
         with tarfile.open(tmp_path / "tar") as archive:
             assert archive.extractfile("value").read() == b"six\n"
 
-        worker, env = cluster.workers[0], checkout(PREVIOUS)
+        worker, env = cluster.workers[0], checkout(LATEST)
         cluster.workers[0] = await replace(worker, worker.with_options(env=env))
         await run_with("ten")

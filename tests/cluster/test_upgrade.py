@@ -41,14 +41,16 @@ PREVIOUS: Final = "bbeb46224017bf16007de5d7e72ad9094d049e9b"  # cluster version 
 RELEASE_0_3: Final = "17a2066a49c97137d74fc4348b8386e19366fd75"  # cluster version 7
 RELEASE_0_4: Final = "a4d13da3cbe98ba44a82772b4e24f1f8b10e799e"  # cluster version 9
 RELEASE_0_5: Final = "7743a02b01bf6af081cd6b689ee48d35154ff4fd"  # cluster version 10
-LATEST: Final = "16af812faad765dcec972d248afa6e7db39a8d8c"  # release 0.6.0, cluster version 11
+RELEASE_0_6: Final = "16af812faad765dcec972d248afa6e7db39a8d8c"  # cluster version 11
+LATEST: Final = "76f2008b5b31f186ccafa80ffa572fc396ccc822"  # release 0.7.0, cluster version 12
 COMMITS: Final = {
     "0.1.0": RELEASED,
     "0.2.0": PREVIOUS,
     "0.3.0": RELEASE_0_3,
     "0.4.0": RELEASE_0_4,
     "0.5.0": RELEASE_0_5,
-    "0.6.0": LATEST,
+    "0.6.0": RELEASE_0_6,
+    "0.7.0": LATEST,
 }
 REPOSITORY: Final = Path(__file__).parents[2]
 CLIENT: Final = Path(__file__).with_name("released_client.py")
@@ -68,15 +70,15 @@ jobs: [{id: half, command: 'echo "${{ params.size / 2 }}" > "$TITAN_OUTPUT"'}]
     "outer": """
 parameters: {ratio: 1.50}
 jobs:
-  words: {command: "false\\nfalse | echo 'x  y' > $TITAN_OUTPUT"}
+  words: {command: "echo 'x  y' > $TITAN_OUTPUT"}
   quoted: {depends_on: words, command: "printf '<%s>' ${{ outputs.words }} > $TITAN_OUTPUT"}
   each: {foreach: [a b, 7], command: 'echo ${{ item }} > "$TITAN_OUTPUT"'}
   untaken: {when: params.ratio > 2, command: "false"}
   sub: {type: pipeline, pipeline: inner, with: {size: "${{ params.ratio }}"}}
-  retried: {command: 'echo ${{ job.attempt }} > "$TITAN_OUTPUT"; test ${{ job.attempt }} = 2'}
+  retried: {retries: 1, command: 'echo ${{ job.attempt }} > "$TITAN_OUTPUT"; test ${{ job.attempt }} = 2'}
 """,
 }
-# A backlog of 0.6.0's default edition: a service, a cached job with a schedule, and queued calls.
+# A backlog: a service, a cached job with a schedule, and queued calls.
 SERVICE: Final = """
 name: site
 project: false
@@ -86,7 +88,7 @@ jobs:
 CACHED: Final = """
 name: cached
 project: false
-jobs: [{id: build, cache: 1h, command: 'echo built >> LEDGER'}]
+jobs: [{id: build, cache: {for: 1h, ignore: [date]}, command: 'echo built >> LEDGER'}]
 """
 CALLS_COUNT: Final = 1500 if LONG else 100
 QUEUED: Final = f"""
@@ -343,9 +345,7 @@ async def completes_a_scheduled_run(client: AsyncClient) -> None:
 
 
 @pytest.mark.usefixtures("frequent_digests")
-async def test_a_rolling_upgrade_under_a_backlog_of_edition_1(
-    tmp_path: Path, latest: dict[str, str]
-) -> None:
+async def test_a_rolling_upgrade_under_a_backlog(tmp_path: Path, latest: dict[str, str]) -> None:
     cluster = Cluster(tmp_path / "c", masters=3, workers=1, slots=4)
     masters, workers, client = cluster.masters, cluster.workers, cluster.client
     new_masters, new_worker = list(masters), workers[0]
@@ -357,8 +357,7 @@ async def test_a_rolling_upgrade_under_a_backlog_of_edition_1(
         calls = await leave_a_backlog(cluster, tmp_path, latest)
         await completes_a_scheduled_run(client)
         found = json.loads(await succeed(cluster, {}, "cluster", "upgrade", "--json"))
-        names = [[one["name"] for one in found[kind]] for kind in ("old_pipelines", "old_services")]
-        assert (found["old_tasks"], names) == ([], [["cached"], ["web"]])
+        assert found["old_tasks"] == []
 
         for place, new in enumerate(new_masters):
             masters[place] = await replace(masters[place], new)
@@ -380,12 +379,11 @@ async def test_a_rolling_upgrade_under_a_backlog_of_edition_1(
         await client.schedules.pause("cached")
         assert "FAILED" not in {run.state for run in await client.runs.list(pipeline="cached")}
         assert (tmp_path / "builds").read_text() == "built\n"
-        (service,) = await wait_until(
+        await wait_until(
             client.services.list,
             lambda found: [one.health for one in found] == ["healthy"],
             timeout_s=PATIENCE_S,
         )
-        assert service.address.startswith("127.0.0.1:")
         await pass_a_digest_comparison(cluster)
         assert not any("the state at index" in master.log.read_text() for master in masters)
     except BaseException:
@@ -556,7 +554,7 @@ async def test_running_processes_and_calls_outlive_an_upgrade_from_the_latest_re
         await cluster.stop()
 
 
-@pytest.mark.parametrize("release", list(COMMITS)[:-1] if LONG else ["0.1.0", "0.5.0"])
+@pytest.mark.parametrize("release", list(COMMITS)[:-1] if LONG else ["0.1.0", "0.6.0"])
 async def test_an_older_cluster_upgrades_by_stopping_all_masters(
     tmp_path: Path, older: dict[str, str]
 ) -> None:

@@ -8,11 +8,10 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
-from tests.exec.running import bundle, result
+from tests.exec.running import result
 from tests.exec.support import order
 from titan.exec.isolation.launcher import IsolationLauncher
 from titan.exec.launch.command_line import command_elsewhere
-from titan.spec.model import Call
 
 
 @pytest.mark.parametrize("line", [b"false; true", b"false | cat", b"x=$(false; true)"])
@@ -46,13 +45,3 @@ def test_the_container_of_a_service_of_edition_1_stays_on_loopback(tmp_path, edi
     how = {"type": "service", "isolation": "container", "network": True, "edition": edition}
     service = replace(order(1, port=8000, **how), found_host="192.0.2.1")
     assert launcher.published(service) == ("127.0.0.1", *others)
-
-
-async def test_titan_0_6_0_in_the_environment_of_a_job_is_told_to_follow_edition_3(master, start):
-    await start()
-    code = bundle(
-        master, mod_py="import os\ndef check(): assert os.environ['TITAN_EDITION'] == '3'"
-    )
-    master.say(order(1, shell=b'test "$TITAN_EDITION" = 3', edition=1))
-    master.say(order(2, call=Call(module="mod", name="check"), bundle=code, edition=1))
-    assert [(await result(master, number)).exit_code for number in (1, 2)] == [0, 0]

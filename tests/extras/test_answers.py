@@ -154,7 +154,6 @@ def test_a_result_that_its_type_cannot_write_has_no_answer(hint, value):
 def test_objects_that_were_stored_without_an_answer_are_withheld(value):
     with pytest.raises(NotAnswered):
         answer_in(*stored(value)[:2])
-    assert b"{" in answer_in(*stored(value)[:2], withholds=False)
 
 
 @pytest.mark.parametrize(

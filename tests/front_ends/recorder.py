@@ -61,9 +61,7 @@ def fields_of(value, path=""):
 class Recorder:
     """The connection of a client and the gateway of a route. Commands are applied only while furnishing."""
 
-    welcome = wire.Welcome(
-        cluster_id="x", id="x", has_namespaces=True, cluster_version=commands.VERSION
-    )
+    welcome = wire.Welcome(cluster_id="x", id="x", cluster_version=commands.VERSION)
 
     def __init__(self):
         self.machine, self.blobs, self.is_furnishing = MachineDriver(), {}, True

@@ -7,14 +7,12 @@ import pytest
 from tests.fsm.driver import MachineDriver
 from tests.fsm.invariants import validate
 from tests.fsm.test_blob_parts import expire
-from titan.api.commands import refuse_unreadable
 from titan.api.files import PublishBlob
 from titan.api.jobs import AssignAttempt, FinishAttempt, ReleaseAttempt
 from titan.api.keyed_objects import CloseObject
 from titan.api.runs import AddJobs, CancelJob, CancelRun, RetryJob, SubmitRun
 from titan.api.states import JobState
 from titan.api.workers import DescribeWorker
-from titan.errors import Unavailable
 from titan.fsm.machine import Machine
 from titan.fsm.state.model import is_ready
 from titan.ids import JobId
@@ -105,18 +103,6 @@ def test_state_counts_toward_the_budgets_of_its_namespace(machine):
     list(measure(machine.state, usage := Usage()))
     assert usage.parts["red"]["keyed objects"] > 8000
     assert (usage.disk["red"], usage.disk["default"]) == (10**6, 0)
-
-
-def test_a_cluster_of_version_11_refuses_keyed_calls():
-    for command in (
-        SubmitRun(run="r-" + "9" * 20, name="call", jobs=(method("one"),)),
-        AddJobs(run="r-" + "9" * 20, jobs=(method("one"),)),
-        CloseObject(name="Account/a"),
-    ):
-        with pytest.raises(Unavailable, match="needs version 12 on every master") as refusal:
-            refuse_unreadable(command, version=11)
-        assert "upgrade the older masters" in refusal.value.hint
-        refuse_unreadable(command, version=12)
 
 
 def test_a_worker_of_version_11_gets_no_keyed_call(machine):

@@ -238,14 +238,14 @@ async def test_jobs_of_the_previous_release_survive_an_installation_beside_it(
     await asyncio.to_thread(install, ROOT, home / "builds/next/venv")
     await asyncio.to_thread(activate)
     started.append(await machine.call(isolated=True))
-    await machine.assert_ran_with("0.6.0", started)
+    await machine.assert_ran_with("0.7.0", started)
 
     await machine.stop(signal.SIGUSR2)
     machine.start(home / "bin/titan")
     await machine.assert_ran_with(__version__, [await machine.call()])
     await asyncio.to_thread(activate)  # Only the jobs and their warden still use the old files.
     (machine.gate / "open").touch()
-    await machine.assert_ran_with("0.6.0", running)
+    await machine.assert_ran_with("0.7.0", running)
 
     async def has_old_files() -> bool:
         await asyncio.to_thread(activate)

@@ -139,7 +139,7 @@ def test_units_of_an_old_install_command_follow_an_upgrade(host: Machine) -> Non
     assert identities(host) == before
 
 
-@pytest.mark.parametrize("released", [LATEST], indirect=True, ids=["0.6.0"])
+@pytest.mark.parametrize("released", [LATEST], indirect=True, ids=["0.7.0"])
 def test_units_of_the_released_install_command_follow_an_upgrade_and_a_rollback(
     host: Machine,
 ) -> None:
@@ -153,7 +153,7 @@ def test_units_of_the_released_install_command_follow_an_upgrade_and_a_rollback(
     assert identities(host) == before
     host.run("systemctl stop titan-worker titan-node")
     host.run("dpkg -i /old.deb; systemctl start titan-node titan-worker")
-    assert host.run("titan --version").split()[-1] == "0.6.0"
+    assert host.run("titan --version").split()[-1] == "0.7.0"
     assert environment_of(host, "titan-node") == newest(host)
     assert identities(host) == before
 

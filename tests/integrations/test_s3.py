@@ -275,7 +275,7 @@ async def test_released_clients_and_workers_use_the_bucket(
     await until(lambda: on_masters(cluster), [])
     program = (
         "import sys; from titan.sdk import TitanClient; c = TitanClient(masters=sys.argv[1]); "
-        "import titan; assert titan.__version__ == '0.6.0'; c.get_artifact('file', 'by-released')"
+        "import titan; assert titan.__version__ == '0.7.0'; c.get_artifact('file', 'by-released')"
     )
     client = await asyncio.create_subprocess_exec(
         sys.executable, "-c", program, at[1], env=env, cwd=tmp_path

@@ -4,26 +4,22 @@ from __future__ import annotations
 
 from typing import Any
 
-import msgspec
 import pytest
 
 from tests.master.one_master import one_master
 from tests.master.test_leadership import Log, begin, end
 from titan.api import commands
 from titan.api.cluster import OpenEpoch, RaiseVersion
-from titan.api.coordination import KvGet
 from titan.api.runs import SubmitRun
 from titan.api.security import Bar
 from titan.api.upgrades import hold_of
-from titan.errors import AccessDenied, Conflict
+from titan.errors import Conflict
 from titan.master.duties.version_upgrade import VersionUpgrade
 from titan.master.leader.leadership import raise_to_floor
 from titan.master.state.replica import Replica
 from titan.sdk import AsyncClient, TitanJob
-from titan.wire import endpoint
 from titan.wire.floor import FLOOR
-from titan.wire.handler import Refusing
-from titan.wire.messages import ROLE_CLIENT, ROLE_WORKER, Hello, MasterInfo, Read, Register
+from titan.wire.messages import MasterInfo
 
 
 class Cluster:
@@ -120,48 +116,3 @@ async def test_the_hold_of_an_old_state_moves_to_the_floor():
 
 def test_a_full_disk_does_not_keep_a_leader_below_the_floor():
     assert RaiseVersion(version=FLOOR.version).essential_steps() == 1
-
-
-async def ask_unnamed(master, hello, message, *, monkeypatch):
-    """Ask as a program whose greeting names no release."""
-    monkeypatch.setattr(endpoint, "__version__", "")
-    connection = await endpoint.dial(master.config.listen, hello, Refusing())
-    try:
-        return await connection.call(message, timeout_s=10)
-    finally:
-        connection.close()
-
-
-async def test_a_client_is_refused_when_its_read_shows_its_age(tmp_path, monkeypatch):
-    query = msgspec.msgpack.encode(KvGet(key="k"))
-    async with one_master(tmp_path, http="") as master:
-
-        async def read(name, **told):
-            hello, asked = Hello(role=ROLE_CLIENT, id=name), Read(query=query, **told)
-            await ask_unnamed(master, hello, asked, monkeypatch=monkeypatch)
-
-        await read("c-1", knows=FLOOR.version)
-        await read("doctor")
-        with pytest.raises(AccessDenied, match=f"this client runs Titan before {FLOOR.name}"):
-            await read("c-1")
-
-
-async def test_a_worker_is_refused_when_its_registration_shows_its_age(tmp_path, monkeypatch):
-    async with (
-        one_master(tmp_path, http="") as master,
-        AsyncClient([master.config.listen], deadline=10) as client,
-    ):
-        await client.store.set("leads", "yes")
-
-        async def register(name, **told):
-            asked = Register(
-                worker=name, incarnation=1, name=name, capabilities=(), slots=1, resources={},
-                holds=(), epoch_seen=0, **told
-            )  # fmt: skip
-            hello = Hello(role=ROLE_WORKER, id=name)
-            await ask_unnamed(master, hello, asked, monkeypatch=monkeypatch)
-
-        await register("w-1", version=FLOOR.name, reads=FLOOR.version)
-        with pytest.raises(AccessDenied, match=r"this worker runs Titan 0\.5\.0"):
-            await register("w-2", version="0.5.0", reads=FLOOR.version - 1)
-        assert [one.id for one in await client.workers.list()] == ["w-1"]

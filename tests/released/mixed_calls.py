@@ -13,9 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import titan
-from titan.sdk import CallFailed, TitanClient, TitanJob, current, step, task, use_edition
-
-use_edition(3)  # which 0.6.0 needs
+from titan.sdk import CallFailed, TitanClient, TitanJob, current, step, task
 
 OTHER = {"OLD": "NEW", "NEW": "OLD"}
 

@@ -21,10 +21,7 @@ from tests.examples import manual
 _PATHS = ("examples", "docs/*.md", "tests/examples", "README.md", "ARCHITECTURE.md", "LICENSE")
 _ADVICE = re.compile(r"^(?:\S+ +\| )?(?:warning|note|hint|titan): .*\n", re.MULTILINE)
 # What a guide shows, and what stands in its place since a change that has its upgrade step.
-_ANNOUNCED = {
-    "overlap skip, catchup none\n": "overlap skip, catchup last\n",
-    "backups go to ": "the recovery key is in …\na restore needs it, …\nbackups go to ",
-}
+_ANNOUNCED: dict[str, str] = {}
 _VERSION = r"(?<=cluster \w{16}, version )\d+"
 
 

@@ -1,4 +1,4 @@
-"""A client and a master of 0.6.0 or of this release, with one worker of each."""
+"""A client and a master of 0.7.0 or of this release, with one worker of each."""
 
 import asyncio
 import json
@@ -21,7 +21,7 @@ pytestmark = [
     pytest.mark.asyncio(loop_scope="module"),
 ]
 
-OLD, NEW = "0.6.0", __version__
+OLD, NEW = "0.7.0", __version__
 
 
 @pytest.fixture(scope="module")

@@ -107,8 +107,6 @@ async def test_a_released_readme_works_as_written(reused, tmp_path: Path) -> Non
 def test_released_commands_fields_and_imports_still_exist(tmp_path: Path) -> None:
     problems = {}
     for page, path in released_pages().items():
-        if page == "reference/older-editions.md":  # Its pipeline has `edition: 1`.
-            continue
         (folder := tmp_path / page).mkdir(parents=True)
         (folder / "pyproject.toml").write_text(PYPROJECT)
         blocks = [block for block in manual.blocks(path) if block.language in manual.VALIDATORS]

@@ -19,9 +19,8 @@ AGENT = """
 from pydantic_ai import Agent
 from titan import __version__
 from titan.integrations.pydantic_ai import TitanDurability
-from titan.sdk import current, step, use_edition
+from titan.sdk import current, step
 
-use_edition(3)
 me = current()
 me.suspend_after(0)
 agent = Agent("test", deps_type=list, capabilities=[TitanDurability(state=lambda deps: deps)])
@@ -103,7 +102,7 @@ async def test_a_suspended_agent_repeats_no_step_across_a_rolling_upgrade(tmp_pa
         output = await client.jobs.result(run, "agent")
         assert output == ['{"research":"research"}', ["source"], ["edit", "publish"]]
         effects = (tmp_path / "effects").read_text().splitlines()
-        assert effects == ["research 0.6.0", "edit 0.6.0", f"publish {__version__}"]
+        assert effects == ["research 0.7.0", "edit 0.7.0", f"publish {__version__}"]
     except BaseException:
         cluster.show_logs()
         raise

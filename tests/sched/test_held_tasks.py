@@ -5,16 +5,15 @@ import pytest
 from tests.fsm.driver import job
 from tests.sched.world import World
 from titan.api.jobs import FinishAttempt
-from titan.api.old_records import CURRENT_ENTRY, HELD_ENTRY
+from titan.api.old_records import CURRENT_ENTRY, HELD_ENTRY, REFUSED_ENTRY
 from titan.api.repairs import RepairRun
 from titan.api.runs import AddJobs, CancelRun
-from titan.api.steps import WENT_ON, RecordStep
+from titan.api.steps import PLAIN_KEYS, WENT_ON, RecordStep
 from titan.api.waits import ResumeJob, SuspendAttempt, Wait
 from titan.api.workers import DescribeWorker
 from titan.calls.pickles import dump_result
 from titan.fsm.inputs.held_tasks import first_held_task
 from titan.fsm.kernel.outcomes import Applied
-from titan.master.dispatch.orders import run_message
 from titan.sched.why.explain import why
 from titan.sdk.task.step_effects import Effects
 from titan.spec.model import Call
@@ -23,6 +22,7 @@ from titan.spec.tolerance import CALLER
 PLACE = {"place /work": b"folder"}
 HANDLER = PLACE | {"h s k": b""}
 EFFECTS = dump_result(Effects(variable="total"))
+REFUSED = PLACE | {CURRENT_ENTRY: b"", REFUSED_ENTRY: b""}
 FUNCTION = {"argv": (), "call": Call("m", "f")}
 
 
@@ -38,7 +38,7 @@ def join(world, name, *, reads, **fields):
 
 def started(**fields):
     world = World()
-    join(world, "new", reads=12)
+    join(world, "new", reads=13)
     run = world.submit(job("a", **{"edition": 1, "retry_backoff_ms": 1} | fields))
     assert world.plan() == [("a", "new")]
     return world, run
@@ -69,6 +69,8 @@ def interrupt(world, run):
         (1, step(HANDLER | {WENT_ON: b""}), False),
         (1, step(HANDLER | {CURRENT_ENTRY: b""}), False),
         (3, step(PLACE | {CURRENT_ENTRY: b"", HELD_ENTRY: b""}), True),
+        (3, step(REFUSED), True),
+        (1, step(HANDLER | {PLAIN_KEYS: b"", HELD_ENTRY: b""}), False),
     ],
 )
 def test_the_records_decide_whether_a_task_is_held(edition, record, is_held):
@@ -78,42 +80,55 @@ def test_the_records_decide_whether_a_task_is_held(edition, record, is_held):
     assert world.plan() == ([] if is_held else [("a", "new")])
 
 
-def test_a_held_task_blocks_nothing_and_runs_only_on_an_old_worker():
+def why_waits(world, run):
+    state = world.state
+    return why(state, world.planner, state.runs[run], world.job(run, "a"), now_ms=state.now_ms)
+
+
+@pytest.mark.parametrize(
+    ("record", "suits"),
+    [
+        (step(REFUSED), True),
+        (step(value=EFFECTS), False),
+        (step(REFUSED | {HELD_ENTRY: b""}), False),
+    ],
+)
+def test_a_held_task_blocks_nothing_and_runs_only_on_an_old_worker_that_suits(record, suits):
     world, run = started()
-    write(world, run, step(value=EFFECTS))
+    write(world, run, record)
     interrupt(world, run)
     other = world.submit(job("b"))
     assert world.plan() == [("b", "new")]
     world.end(other, "b")
     world.planner = world.rebuilt()
     assert world.plan() == []
-    state = world.state
-    found = why(state, world.planner, state.runs[run], world.job(run, "a"), now_ms=state.now_ms)
+    found = why_waits(world, run)
     assert found.code == "held"
     assert f"titan cancel {run}" in found.change.text
-    join(world, "old", reads=11)
-    assert world.plan() == [("a", "old")]
+    join(world, "old", reads=12)
+    assert (why_waits(world, run).code == "held") != suits
+    assert world.plan() == ([("a", "old")] if suits else [])
 
 
 @pytest.mark.parametrize(("tags", "is_held"), [(("GENERAL",), False), (("X",), True)])
 def test_a_task_is_not_reported_as_held_while_an_old_worker_could_run_it(tags, is_held):
     world = World()
-    join(world, "new", reads=12, tags=("GENERAL", "X"))
+    join(world, "new", reads=13, tags=("GENERAL", "X"))
     run = world.submit(job("a", edition=1, requirement=tags))
     assert world.plan() == [("a", "new")]
-    write(world, run, step(value=EFFECTS))
+    write(world, run, step(REFUSED))
     write(world, run, SuspendAttempt(waits=(Wait(signal="go"),)))
-    join(world, "old", reads=11)
+    join(world, "old", reads=12)
     state = world.state
-    found = why(state, world.planner, state.runs[run], world.job(run, "a"), now_ms=state.now_ms)
-    assert (found.code == "held") == is_held
+    assert (why_waits(world, run).code == "held") == is_held
     assert (first_held_task(state, state.runs[run]) is not None) == is_held
 
 
+@pytest.mark.parametrize("record", [step(value=EFFECTS), step(REFUSED)])
 @pytest.mark.parametrize("discards", [False, True])
-def test_only_a_rerun_that_discards_the_records_releases_the_task(discards):
+def test_only_a_rerun_that_discards_the_records_releases_the_task(discards, record):
     world, run = started(retries=0)
-    write(world, run, step(value=EFFECTS))
+    write(world, run, record)
     world.end(run, "a", exit_code=1)
     world.must(RepairRun(run=run, start_over=discards))
     assert world.plan() == ([("a", "new")] if discards else [])
@@ -121,7 +136,7 @@ def test_only_a_rerun_that_discards_the_records_releases_the_task(discards):
 
 def test_a_held_task_beside_a_failed_job_starts_over_when_it_is_named():
     world = World()
-    join(world, "new", reads=12)
+    join(world, "new", reads=13)
     run = world.submit(job("a", edition=1), job("b", retries=0))
     assert world.plan() == [("a", "new")]
     write(world, run, step(value=EFFECTS))
@@ -147,9 +162,24 @@ def test_old_calls_hold_only_a_task_that_has_to_find_them_again(fields, replays)
     assert world.plan() == ([] if replays else [("a", "new")])
 
 
-@pytest.mark.parametrize(("history", "edition"), [(PLACE, None), ({CURRENT_ENTRY: b""}, "3")])
-def test_an_old_worker_follows_the_rules_of_the_records(history, edition):
-    world, run = started()
-    write(world, run, step(history))
-    order = run_message(world.state, world.live(run, "a"), epoch=1, reads=11)
-    assert order.env.get("TITAN_EDITION") == edition
+@pytest.mark.parametrize("has_plain_keys", [False, True])
+def test_an_old_worker_gets_no_task_whose_records_it_would_not_find(has_plain_keys):
+    world, run = started(edition=3)
+    write(world, run, step({CURRENT_ENTRY: b""} | ({PLAIN_KEYS: b""} if has_plain_keys else {})))
+    interrupt(world, run)
+    world.submit(job("b", priority=9))
+    assert world.plan() == [("b", "new")]
+    join(world, "old", reads=12)
+    assert world.plan() == ([] if has_plain_keys else [("a", "old")])
+
+
+def test_a_task_says_that_it_waits_for_a_new_worker():
+    world, run = started(edition=3)
+    write(world, run, step({CURRENT_ENTRY: b"", PLAIN_KEYS: b""}))
+    interrupt(world, run)
+    ports = (31_000, 31_009)
+    world.must(DescribeWorker(worker="new", host="new", machine="new", ports=ports, reads=12))
+    assert world.plan() == []
+    assert why_waits(world, run).code == "version"
+    join(world, "upgraded", reads=13)
+    assert world.plan() == [("a", "upgraded")]

@@ -127,11 +127,10 @@ def test_a_task_finds_the_calls_that_release_0_6_has_named(monkeypatch: pytest.M
     ]
 
 
-@pytest.mark.parametrize("is_upgraded", [False, True])
-async def test_a_graph_s_call_never_looks_like_one_from_submit(is_upgraded: bool) -> None:
+async def test_a_graph_s_call_never_looks_like_one_from_submit() -> None:
     """The retry of a call from `submit` would repeat its completed calls."""
-    cluster = mock.AsyncMock(**{"has_version.return_value": is_upgraded})
+    cluster = mock.AsyncMock()
     with pipeline("sums") as p:
         add(1, 2)
     (job,) = await sending.prepare(cluster, [p], p.specs(), program="")
-    assert (job.call.returns_plain, job.call.keeps_calls) == (is_upgraded, is_upgraded)
+    assert (job.call.returns_plain, job.call.keeps_calls) == (True, True)

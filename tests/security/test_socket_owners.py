@@ -17,7 +17,6 @@ from titan.master.access import local_users
 from titan.security.keyring import Keyring
 from titan.wire import socket_owners
 from titan.wire.cluster_owners import check_owner
-from titan.wire.floor import FLOOR
 from titan.wire.socket_owners import UNKNOWN, caller_of, listener_of
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can run jobs as somebody else")
@@ -98,16 +97,9 @@ def test_without_linux_the_process_that_holds_the_socket_is_found(sees_all, monk
             assert caller_of(**addresses) == UNKNOWN
 
 
-@pytest.mark.parametrize(
-    ("uid", "version", "is_admitted"),
-    [(0x7800_0000, FLOOR.version, True), (0x7800_0000, FLOOR.version + 1, False),
-     (CALLER, FLOOR.version, False)],
-)  # fmt: skip
-def test_jobs_need_no_key_only_during_an_upgrade(uid, version, is_admitted, tmp_path):
-    users = local_users.LocalUsers(
-        (), keyring=Keyring(tmp_path), shared_key=None, version=lambda: version
-    )
-    with dialled(uid=uid) as (listener, _), listener.accept()[0] as accepted:
+def test_a_job_user_needs_a_key(tmp_path):
+    users = local_users.LocalUsers((), keyring=Keyring(tmp_path), shared_key=None)
+    with dialled(uid=0x7800_0000) as (listener, _), listener.accept()[0] as accepted:
         facts = {"sockname": accepted.getsockname(), "peername": accepted.getpeername()}
-        with contextlib.nullcontext() if is_admitted else pytest.raises(AccessDenied):
+        with pytest.raises(AccessDenied):
             users.check(SimpleNamespace(get_extra_info=facts.get))

@@ -3,8 +3,6 @@
 import base64
 import json
 import subprocess
-from types import SimpleNamespace
-from unittest.mock import AsyncMock
 
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
@@ -16,18 +14,14 @@ from cryptography.hazmat.primitives.serialization import (
 )
 
 from titan.common.user_log import warn_once
-from titan.errors import LimitExceeded, UserError
+from titan.errors import LimitExceeded
 from titan.limits import SEALED_BYTES_MAX
-from titan.master.keys.sealing import Sealing
 from titan.pipeline_file.loader import load_pipeline
 from titan.pipeline_file.service_plan import fingerprints, private_contents
 from titan.project.bundle import bundle_files, bundle_project
 from titan.project.named_files import sent_from_home
 from titan.project.watch import ProjectWatch
-from titan.sdk import AsyncClient
 from titan.security.sealing import key_for, seal, unseal
-from titan.spec.sealed import BOUNDARY
-from titan.wire.messages import Seal
 
 KEY = "-----BEGIN RSA PRIVATE KEY-----\nabc\n"
 WHOLE_KEY = "-----BEGIN PRIVATE KEY-----\n" + "MIIE" * 16 + "\n-----END PRIVATE KEY-----\n"
@@ -168,24 +162,6 @@ def test_only_the_key_of_its_namespace_opens_a_content(content):
     assert unseal(seal(content, key=red), keys=[blue, red]) == content
     with pytest.raises(ValueError, match="another namespace"):
         unseal(seal(content, key=red), keys=[blue])
-
-
-async def test_a_cluster_or_worker_of_the_last_release_gets_nothing_sealed():
-    blobs = {"bundle": SimpleNamespace(parts=(BOUNDARY.digest,))}
-    sealing = Sealing(None, None, lambda: SimpleNamespace(version=11, blobs=blobs))
-    with pytest.raises(UserError, match="upgrade"):
-        await sealing.serve(Seal(contents=(b"A=1",)))
-    with pytest.raises(UserError, match="too old"):
-        await sealing.opened(SimpleNamespace(bundle="bundle"), declared={}, namespace="", reads=11)
-
-
-async def test_only_a_job_uploads_private_files_in_clear_during_an_upgrade(monkeypatch):
-    client = SimpleNamespace(_cluster=SimpleNamespace(has_version=AsyncMock(return_value=False)))
-    monkeypatch.delenv("TITAN_ATTEMPT", raising=False)
-    with pytest.raises(UserError, match="upgrade"):
-        await AsyncClient._seal(client, [b"A=1"])
-    monkeypatch.setenv("TITAN_ATTEMPT", "1")
-    assert await AsyncClient._seal(client, [b"A=1"]) == [b"A=1"]
 
 
 def test_the_fingerprint_of_a_service_does_not_depend_on_a_private_file_in_clear(tmp_path):

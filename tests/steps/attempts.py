@@ -39,7 +39,7 @@ class Connection:
         self.machine, self.on_applied = machine, on_applied
         self.lock = threading.RLock()
         self.is_waiting = False  # for a signal that has not been sent
-        self.welcome = SimpleNamespace(cluster_version=machine.state.version, has_namespaces=True)
+        self.welcome = SimpleNamespace(cluster_version=machine.state.version)
 
     async def call(self, message, *, timeout_s: float):
         with self.lock:

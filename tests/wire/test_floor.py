@@ -2,18 +2,13 @@
 
 import asyncio
 import contextlib
-from unittest.mock import Mock
 
-import msgspec
 import pytest
 
-from titan import __version__
-from titan.consensus.config import RaftConfig
-from titan.consensus.transport import PeerTransport
 from titan.errors import AccessDenied, Unavailable
-from titan.wire import endpoint, floor
+from titan.wire import endpoint
 from titan.wire.endpoint import dial, listen
-from titan.wire.floor import FLOOR, Release
+from titan.wire.floor import FLOOR
 from titan.wire.handler import Refusing
 from titan.wire.messages import (
     ROLE_CLIENT,
@@ -107,35 +102,11 @@ async def test_a_master_that_replays_an_old_log_welcomes_with_the_floor(today):
         (ROLE_PEER, "stop all masters"),
     ],
 )
-async def test_moving_the_floor_refuses_the_greetings_below_it(today, monkeypatch, role, step):
-    monkeypatch.setattr(floor, "FLOOR", Release(__version__, version=FLOOR.version))
+async def test_a_greeting_below_the_floor_is_refused(today, monkeypatch, role, step):
+    monkeypatch.setattr(endpoint, "__version__", FLOOR.name)
     await connect(today, role)
-    for release, named in (("", "0.6.0 or earlier"), ("0.6.9", "0.6.9")):
+    for release, named in (("", f"before {FLOOR.name}"), ("0.6.9", "0.6.9")):
         monkeypatch.setattr(endpoint, "__version__", release)
         with pytest.raises(AccessDenied, match=f"runs Titan {named}, ") as refused:
             await connect(today, role)
         assert step in refused.value.hint
-
-
-async def test_a_peer_that_was_found_too_old_is_told_so_until_it_is_upgraded(tmp_path):
-    async with master(version=BELOW, cluster_version=BELOW) as address:
-        config = RaftConfig(
-            address="here:1",
-            members=("here:1", address),
-            data_dir=tmp_path,
-            member_id="own",
-            incarnation=1,
-        )
-        transport = PeerTransport(config, bindings=Mock())
-        transport._receiver, transport._members = Mock(), frozenset([address])
-        hello, first = Hello(role=ROLE_PEER, id="m", address=address), Mock()
-        closed = asyncio.Event()
-        first.close = closed.set
-        transport.accept(first, hello)  # It dials back, and finds out.
-        try:
-            await asyncio.wait_for(closed.wait(), 10)
-            with pytest.raises(AccessDenied, match=f"cluster version {BELOW}"):
-                transport.accept(Mock(), hello)
-            transport.accept(Mock(), msgspec.structs.replace(hello, release=__version__))
-        finally:
-            await transport.close()

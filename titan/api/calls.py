@@ -75,7 +75,7 @@ class CallView(msgspec.Struct, frozen=True, kw_only=True):
 
     result: ResultView
     author: str | None
-    tokens: bytes | None = None  # a digest of its authors' access tokens; 0.6.0 does not send it
+    tokens: bytes | None = None  # a digest of its authors' access tokens
 
 
 class GetEarlierCalls(Query, frozen=True, kw_only=True, tag="job.earlier_calls"):

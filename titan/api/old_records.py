@@ -1,4 +1,4 @@
-"""Tells by a task's records whether only edition 1 or 2 can replay them, so that it has to be held.
+"""Tells by a task's records whether this release cannot replay them, so that it has to be held.
 
 `JobSpec.edition` cannot decide that, because a program could choose another edition than its job had.
 Plain steps and waits are the same in all editions. See "Held tasks" in `titan/fsm/DESIGN.md`.
@@ -10,15 +10,19 @@ from collections.abc import Iterable, Mapping
 from typing import Final, Protocol
 
 from titan.api.calls import EarlierCalls
-from titan.api.steps import COMPENSATION_ENTRY, STEP_ENTRY, WAIT_WORK, WENT_ON
+from titan.api.steps import COMPENSATION_ENTRY, PLAIN_KEYS, STEP_ENTRY, WAIT_WORK, WENT_ON
 from titan.ids import JobId
 from titan.spec import editions
 from titan.spec.call_marks import PICKLED
 
 # Entries of a task's history.
 CURRENT_ENTRY: Final = "edition 3"  # an attempt has checked the records, and has added its own
-HELD_ENTRY: Final = "held"  # an attempt has refused them
-_OLD_ENTRIES: Final = (HELD_ENTRY, "effects ", "sought ", "agent ", "open ", "last ", "fork ")
+HELD_ENTRY: Final = "held"  # an attempt of 0.7.0 has refused them
+REFUSED_ENTRY: Final = "refused"  # a later release has, which does not stop 0.7.0
+_OLD_ENTRIES: Final = (
+    *(HELD_ENTRY, REFUSED_ENTRY),
+    *("effects ", "sought ", "agent ", "open ", "last ", "fork "),
+)
 _HANDLER_ENTRY: Final = "h " + STEP_ENTRY
 _PLACE_ENTRY: Final = "place "
 # The functions of the steps with which the old adapters began an agent run or a graph call.
@@ -32,7 +36,7 @@ _OLD_ADAPTERS: Final = (
 _EFFECTS_MODULE: Final = b"titan.sdk.task.step_effects"
 _PICKLE_HEAD_BYTES: Final = 512  # a pickle names its outermost class first
 
-CAUSE: Final = "held: its records are of edition 1 or 2, which only workers of 0.6.0 can replay"
+CAUSE: Final = "held: an earlier release has written records that this one cannot replay"
 
 
 class Recorded(Protocol):
@@ -48,13 +52,19 @@ class Recorded(Protocol):
 
 
 def is_checked(history: Mapping[str, bytes]) -> bool:
-    """Tell whether today's rules have already accepted the records."""
-    return CURRENT_ENTRY in history and HELD_ENTRY not in history
+    """Tell whether an attempt has accepted the records, and no later one has refused them."""
+    is_refused = HELD_ENTRY in history or REFUSED_ENTRY in history
+    return PLAIN_KEYS in history or (CURRENT_ENTRY in history and not is_refused)
+
+
+def suits_previous_release(history: Mapping[str, bytes]) -> bool:
+    """Tell whether a worker of 0.7.0 may try a task that is held."""
+    return REFUSED_ENTRY in history and HELD_ENTRY not in history
 
 
 def has_old_entries(history: Mapping[str, bytes]) -> bool:
     """Tell whether the history has an entry that today's rules cannot follow."""
-    return any(key.startswith(_OLD_ENTRIES) for key in history)
+    return PLAIN_KEYS not in history and any(key.startswith(_OLD_ENTRIES) for key in history)
 
 
 def is_old_adapter(work: str) -> bool:
@@ -94,7 +104,7 @@ def first_reused_call(earlier: EarlierCalls) -> JobId | None:
 def ways_out(run: str) -> str:
     """Say what ends the hold of a task in this run. `run` may be followed by options."""
     return (
-        "let a worker of 0.6.0 finish it; or, once the upgrade is finalized, start over, which "
+        "let a worker of 0.7.0 finish it, unless it is of edition 1 or 2; or start over, which "
         f"repeats its steps and calls: `titan cancel {run}`, and then `titan rerun {run} --start-over`"
         ", with `--from JOB` if another job has failed"
     )

@@ -199,7 +199,6 @@ class RunRepair(msgspec.Struct, frozen=True, kw_only=True):
     repeated_steps: int = 0
     kept_steps: int = 0
     only_moves: bool = False  # its waiting `jobs` take other code, and nothing is rerun
-    needs_keep_steps: bool = False  # before cluster version 12, the command has to ask for that
     skips_clean_up: bool = False  # it cancels a suspended task without `clean_up`
 
 
@@ -282,7 +281,7 @@ async def carry_out(
             jobs=one.selected,
             version=one.version if repair.latest else 0,
             keep_completed=repair.keep_completed,
-            keep_steps=repair.keep_steps or one.needs_keep_steps,
+            keep_steps=repair.keep_steps,
             old_code=repair.old_code,
             start_over=repair.start_over,
             clean_up=repair.clean_up,

@@ -33,7 +33,8 @@ DIVERGED: Final = "diverged"  # the attempt of a script with this number has not
 WENT_ON: Final = "went on"  # a step has begun after an error or a timeout
 STEP_BELOW: Final = "step below"  # when a call below the task last had a step or called an object
 LATE_STEP: Final = "late step"  # this call has recorded one after the task had started over
-PLAIN_KEYS: Final = "plain keys"  # it has records that a worker of 0.7.0 would not find
+# It has records that 0.7.0 would not find. That release refuses a task with an entry that begins so.
+PLAIN_KEYS: Final = "held to plain keys"
 # Entries that outlast a start over, as do the things that they tell of.
 SIGNAL_ENTRY: Final = "g "  # a signal that it has consumed
 POSITION_ENTRY: Final = "g at "  # before an attempt's number: how many signals it has got
@@ -115,7 +116,7 @@ class StepCounts(NamedTuple):
     """The recorded steps of the jobs that a change affects."""
 
     repeated_steps: int = 0
-    keepable_steps: int = 0  # always 0; a client of 0.6.0 expects three numbers
+    keepable_steps: int = 0  # always 0; masters of 0.7.0 answer with three numbers
     kept_steps: int = 0
 
 

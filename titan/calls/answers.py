@@ -68,18 +68,15 @@ def answer_of(beside: bytes) -> Answer:
         return None
 
 
-def answer_in(
-    data: bytes, beside: bytes, *, is_declared: bool = False, withholds: bool = True
-) -> bytes:
+def answer_in(data: bytes, beside: bytes, *, is_declared: bool = False) -> bytes:
     """Return one line of JSON for a result and its notes. Raises `NoJson` and `NotAnswered`.
 
     `is_declared`: its dictionaries stand for objects of a class.
-    `withholds`: objects need an answer. Until an upgrade is finalized, workers may write none.
     """
     try:
         if not beside.startswith(ANSWERED):
             text = _stored_json(data)
-            if withholds and b"{" in text and (is_declared or _may_hide_fields(beside)):
+            if b"{" in text and (is_declared or _may_hide_fields(beside)):
                 raise NotAnswered
             return text
         if (answer := answer_of(beside)) is None:

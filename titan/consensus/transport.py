@@ -23,8 +23,6 @@ from titan.consensus.membership import REMOVED_REASON, Roster
 from titan.errors import AccessDenied, Conflict, TitanError, Unavailable
 from titan.wire.connection import Connection
 from titan.wire.endpoint import dial
-from titan.wire.faults import fresh
-from titan.wire.floor import TOO_OLD
 from titan.wire.handler import Handler, Refusing
 from titan.wire.messages import ROLE_PEER, Hello, Welcome
 
@@ -132,7 +130,6 @@ class PeerTransport:
         self._met: dict[
             str, str
         ] = {}  # ids by address, also of those that our log does not name yet
-        self._too_old: dict[str, TitanError] = {}  # by address: what our last dial found out
         self._is_waiting_to_be_added = False
         self._wake: dict[str, asyncio.Event] = {}
         self._diallers: dict[str, asyncio.Task[None]] = {}
@@ -190,7 +187,6 @@ class PeerTransport:
         )
 
     def _end_dialling(self, peer: str) -> None:
-        self._too_old.pop(peer, None)
         task = self._diallers.pop(peer, None)
         if task is not None:
             task.cancel()
@@ -244,8 +240,6 @@ class PeerTransport:
             raise Unavailable("this master is still starting")
         peer = hello.address
         self._check(peer, member_id=hello.id, cluster_id=hello.cluster_id)
-        if peer in self._too_old and not hello.release:
-            raise fresh(self._too_old[peer])
         replaced = self._incoming.get(peer)
         self._incoming[peer] = connection
         if replaced is not None:
@@ -318,8 +312,6 @@ class PeerTransport:
             except TitanError as error:
                 if isinstance(error, Conflict) and error.reason == REMOVED_REASON:
                     self._was_removed(peer)
-                if isinstance(error, AccessDenied) and error.reason == TOO_OLD:
-                    self._refuse_as_old(peer, error)
                 if str(error) != last_reason:
                     _tell(peer, error)
                 last_reason = str(error)
@@ -327,14 +319,7 @@ class PeerTransport:
                 failures += 1
                 continue
             failures, last_reason = 0, ""
-            self._too_old.pop(peer, None)
             await self._serve(peer, connection)
-
-    def _refuse_as_old(self, peer: str, error: AccessDenied) -> None:
-        """Its own greeting did not show its age. It dials again, and is then told why it is refused."""
-        self._too_old[peer] = fresh(error)
-        if incoming := self._incoming.get(peer):
-            incoming.close()
 
     def _was_removed(self, peer: str) -> None:
         if peer in self._members and self._receiver is not None:

@@ -149,7 +149,6 @@ class Master:
                 config.allowed_users,
                 keyring=self._keyring,
                 shared_key=self.keys.for_secrets,
-                version=lambda: replica.state.version,
             )
         self.secrets = Secrets(self.keys, self._keyring, proposer, state=self.state)
         self.providers = Providers(

@@ -26,11 +26,7 @@ async def sealed_variables(
     ]
     # With its name, a password does not look like another variable of the same value.
     lines = await seal([f"{name}={value}".encode() for name, value in pairs]) if pairs else ()
-    values = {
-        pair: sealed.as_value(line)
-        for pair, line in zip(pairs, lines, strict=True)
-        if line.startswith(sealed.MAGIC)  # not before an upgrade is finalized
-    }
+    values = {pair: sealed.as_value(line) for pair, line in zip(pairs, lines, strict=True)}
 
     def hidden(env: dict[str, str]) -> dict[str, str]:
         return {name: values.get((name, value), value) for name, value in env.items()}

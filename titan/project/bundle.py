@@ -59,7 +59,7 @@ from titan.project.private_files import private_among
 from titan.project.stat_index import StatIndex, Status
 from titan.project.user_cache import claim_warning
 from titan.spec.file_names import named
-from titan.spec.sealed import CANNOT_SEAL, MAGIC
+from titan.spec.sealed import MAGIC
 
 if TYPE_CHECKING:
     from titan.project.watch import ProjectWatch
@@ -117,7 +117,6 @@ class Bundle:
         self.parts: Parts | None = None  # if it is split: then it, and its times, are indexes
         # Files that are not in it yet. With any, `digest` only tells local versions apart: see `sealed`.
         self.private: Sequence[Entry] = ()
-        self.optional: Collection[str] = ()  # of those, what is left out if it cannot be sealed
         self._unsealed: Bundle | None = None  # which owns the temporary file
         self._stream = stream
         self._turn = threading.Lock()
@@ -129,23 +128,14 @@ class Bundle:
         assert self.parts is not None
         files = {one.name: cast("bytes", one.source) for one in self.private}
         if plain := {name: one for name, one in files.items() if not one.startswith(MAGIC)}:
-            try:
-                files |= zip(plain, await seal(list(plain.values())), strict=True)
-            except InvalidSpec as error:
-                if error.reason != CANNOT_SEAL or plain.keys() - self.optional:
-                    raise
-        if left := [it for it in plain if it in self.optional and not files[it].startswith(MAGIC)]:
-            warn("ignored_paths", f"{named(left)} is not uploaded until the upgrade is finalized")
-            files = {name: one for name, one in files.items() if name not in left}
+            files |= zip(plain, await seal(list(plain.values())), strict=True)
         parts = self.parts.with_private(
             [
                 one._replace(source=files[one.name], size=len(files[one.name]))
                 for one in self.private
-                if one.name in files
-            ],
-            is_sealed=bool(files) and all(one.startswith(MAGIC) for one in files.values()),
+            ]
         )
-        bundle = _of_parts(parts, names=self.names.difference(left))
+        bundle = _of_parts(parts, names=self.names)
         bundle.times, bundle._unsealed = self.times, self
         return bundle
 
@@ -206,10 +196,7 @@ def bundle_project(
     data_folders.refuse(root)
     ignored: list[str] = []
     withheld: list[str] = []
-    optional: list[str] = []
-    entries = _project_entries(
-        root, watch=watch, ignored=ignored, withheld=withheld, optional=optional, only=only
-    )
+    entries = _project_entries(root, watch=watch, ignored=ignored, withheld=withheld, only=only)
     if without:
         entries = [entry for entry in entries if root / entry.name not in without]
     _name_withheld(root, [name for name in withheld if name not in beside])
@@ -241,7 +228,6 @@ def bundle_project(
     times |= _folder_times(root, entries)
     bundle = _bundle(found, times=times, split=split, root=root)
     bundle.file_times = of_files
-    bundle.optional = [name for name in optional if name not in beside]
     return bundle
 
 
@@ -329,7 +315,6 @@ def _project_entries(
     watch: ProjectWatch | None = None,
     ignored: list[str] | None = None,
     withheld: list[str] | None = None,
-    optional: list[str] | None = None,
     only: Collection[str] | None = None,
 ) -> list[Entry]:
     entries: list[Entry] = []
@@ -338,9 +323,7 @@ def _project_entries(
     read_only: dict[str, int] = {}
     inodes: dict[tuple[int, int], list[str]] = {}
     try:
-        for name, about in walk(
-            root, watch=watch, ignored=ignored, withheld=withheld, optional=optional, only=only
-        ):
+        for name, about in walk(root, watch=watch, ignored=ignored, withheld=withheld, only=only):
             if watch is not None:
                 watch.found(name, about)
             if stat.S_ISREG(about.st_mode):

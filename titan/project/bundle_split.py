@@ -106,13 +106,12 @@ class Parts:
         if index is not None:
             index.save()
 
-    def with_private(self, entries: list[Entry], *, is_sealed: bool) -> Parts:
-        """Return these parts followed by private files. Both share the temporary file."""
+    def with_private(self, entries: list[Entry]) -> Parts:
+        """Return these parts followed by sealed files. Both share the temporary file."""
         whole = copy.copy(self)
         whole.sizes, whole.probably_new = dict(self.sizes), list(self.probably_new)
         whole.sections, whole.roots = list(self.sections), []
-        if is_sealed:
-            whole.sections.append(whole._add_index([whole._add(EMPTY_LISTING)]))
+        whole.sections.append(whole._add_index([whole._add(EMPTY_LISTING)]))
         whole.pack(entries, index=None)
         whole._index = self._index
         whole.roots += self.roots[1:]

@@ -69,7 +69,6 @@ def walk(
     ignored: list[str] | None = None,
     missing: list[str] | None = None,
     withheld: list[str] | None = None,
-    optional: list[str] | None = None,
     only: Collection[str] | None = None,
 ) -> Iterator[tuple[str, os.stat_result]]:
     """Names relative to `root`, with "/", of what travels; directories only when they are empty.
@@ -78,7 +77,6 @@ def walk(
     over. Raises `OSError` for a folder that cannot be read, `InvalidSpec` for an uninitialized submodule.
     `ignored` gets the names that a rule excludes; those of folders end in "/". `missing` gets the
     uninitialized submodules, which are then no error. `withheld` gets the credentials that stay at home.
-    `optional` gets the `.env` files that travel although Git ignores them.
     With `only`, no other files travel, and only `.titanignore` excludes one of these.
     """
     credentials: list[str] = []
@@ -104,8 +102,6 @@ def walk(
             watch.missing(rest - seen)
     for name in (one for one in ignored if one.rpartition("/")[2] == DOTENV and one not in seen):
         if can_be_sealed(root / name) and _is_only_for_git(root, name):
-            if optional is not None:
-                optional.append(name)
             yield name, os.lstat(root / name)
     if withheld is not None:
         withheld += (name for name in credentials if name not in seen)

@@ -10,6 +10,7 @@ from collections.abc import Container
 from titan import limits
 from titan.api.states import JobState
 from titan.fsm.blockers.find import run_blocker
+from titan.fsm.inputs.held_tasks import traits_with_records
 from titan.fsm.kernel.events import (
     AttemptAssigned,
     CallRepacked,
@@ -28,7 +29,7 @@ from titan.fsm.kernel.events import (
 from titan.fsm.replicas import exits
 from titan.fsm.replicas.routes import is_new_since_restore
 from titan.fsm.rules.shared_slots import overlap_of
-from titan.fsm.rules.worker_policies import is_selective, traits_of
+from titan.fsm.rules.worker_policies import is_selective
 from titan.fsm.services.rollouts import prepared_on, where_to_prepare
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job, Run, State, is_ready
@@ -253,8 +254,10 @@ class Feed:
     def traits_of(self, run: Run, job: Job) -> JobTraits | None:
         """What workers may refuse the job for; None while no worker refuses any."""
         if self.time_needs.is_on:
-            return traits_of(run, job)._replace(time_ms=self.time_needs.needs_ms(run, job))
-        return traits_of(run, job) if self.has_policies else None
+            return traits_with_records(run, job)._replace(
+                time_ms=self.time_needs.needs_ms(run, job)
+            )
+        return traits_with_records(run, job) if self.has_policies else None
 
     def use_time_limits(self) -> None:
         """A worker or a pool has a time limit: lanes are split by the time that their jobs need."""

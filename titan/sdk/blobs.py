@@ -20,7 +20,7 @@ from titan.api.files import LinkBlobs
 from titan.common import progress
 from titan.common.atomic_files import replacing
 from titan.common.concurrently import together
-from titan.errors import Conflict, InvalidSpec, Unavailable, UserError
+from titan.errors import Conflict, Unavailable, UserError
 from titan.ids import Digest
 from titan.limits import (
     BLOB_SMALL_BYTES,
@@ -36,8 +36,6 @@ from titan.sdk.replaced_files import mode_for
 from titan.sdk.session import ClientCore
 from titan.spec.blob_index import INDEX_BYTES_MAX, BlobIndex, is_index
 from titan.spec.model import BlobRef
-from titan.spec.sealed import CANNOT_SEAL
-from titan.spec.version_gates import Since
 from titan.wire.blob_transfer import HashedFile, ask_offset, upload, upload_group
 from titan.wire.connection import Connection
 from titan.wire.messages import (
@@ -113,18 +111,7 @@ class BlobsApi(ClientCore):
         return digest, size
 
     async def _seal(self, contents: Sequence[bytes]) -> Sequence[bytes]:
-        """Have private files or variables encrypted for the namespace.
-
-        Before an upgrade is finalized, a job gets them back in clear, as its project was uploaded.
-        """
-        if not await self._cluster.has_version(Since.SEALED):
-            if "TITAN_ATTEMPT" in os.environ:
-                return contents
-            raise InvalidSpec(
-                "the cluster cannot encrypt .env files, keys and `env_file` until its upgrade is finished",
-                hint="finish the upgrade, or list such files in .titanignore and use secrets",
-                reason=CANNOT_SEAL,
-            )
+        """Have private files or variables encrypted for the namespace."""
         return (await self._ask(Seal(contents=tuple(contents)), Sealed)).contents
 
     async def _put_bundle(self, bundle: Bundle) -> None:

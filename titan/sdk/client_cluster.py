@@ -91,14 +91,6 @@ class ClientCluster(Cluster):
     async def version(self) -> int:
         return await self._client._transport.cluster_version()
 
-    async def has_version(self, needed: int) -> bool:
-        if self._client._transport.known_version >= needed:
-            return True
-        version = await self._client._transport.greeted_version()
-        if 0 < version < needed:  # the upgrade may have finished since it connected
-            version = await self.version()
-        return version >= needed
-
     async def namespace(self) -> str:
         await self.version()  # a master tells the user's default namespace
         return self._client.namespace

@@ -111,9 +111,6 @@ class Cluster(ABC):
         """Whether the cluster is known to exist."""
         return True
 
-    async def has_version(self, needed: int) -> bool:
-        return await self.version() >= needed
-
     async def fetch_value(self, blob: BlobRef) -> bytearray:
         """Download a blob into writable memory, which arrays use without another copy."""
         return bytearray(await self.fetch(blob.digest))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
@@ -16,13 +15,12 @@ from titan.api.mutations import (
     VertexView,
 )
 from titan.api.operations import rerun_edit
-from titan.api.repairs import PlanRepair, Repair, Repaired, RepairPlan, RepairRun
-from titan.errors import AccessDenied, NotFound
+from titan.api.repairs import Repaired, RepairRun
+from titan.errors import NotFound
 from titan.ids import Digest, JobId, RunId, strip_v1_prefix
 from titan.sdk.caller import owner, several
 from titan.sdk.code import CodeApi
 from titan.spec.model import JobSpec
-from titan.spec.version_gates import Since
 
 
 class Graph(NamedTuple):
@@ -114,11 +112,6 @@ class MutationsApi(CodeApi):
         Only a repair takes the options, and gives new code to those of the run's `jobs` that wait.
         """
         run, named = RunId(str(run)), (JobId(from_),) if from_ else ()
-        if not start_over and await self._cluster.version() < Since.KEPT_STEPS:
-            with contextlib.suppress(AccessDenied, NotFound):  # The rerun reports a refusal.
-                query = PlanRepair(repair=Repair(runs=(run,), jobs=named))
-                plan = await self._read(query, RepairPlan)
-                keep_steps |= any(one.needs_keep_steps for one in (*plan.runs, *plan.refused))
         may_move = code is not None and any(job.history and job.state == "PENDING" for job in jobs)
         if not (keep_steps or start_over or old_code or may_move):
             return await self.rerun(run, from_=from_, code=code, reason=reason), []

@@ -27,7 +27,6 @@ from titan.sdk.user_code.projects import bundle_here
 from titan.spec.call_marks import DETACHED_PREFIX
 from titan.spec.keyed_objects import object_of
 from titan.spec.model import JobSpec
-from titan.spec.version_gates import Since
 
 if TYPE_CHECKING:
     from titan.sdk.graph.pipeline import Pipeline
@@ -83,12 +82,6 @@ async def prepare(
                 f"the value {gone[0][:12]} from client.put is not in this cluster",
                 hint="a value that no run uses expires; put it again",
             )
-    is_new = any(one.call and one.call.keeps_calls for one in specs)
-    if is_new and not await cluster.has_version(Since.PLAIN_GRAPH_CALLS):
-        specs = list(map(_with_pickled_result, specs))
-    has_heads = any(one.call and one.call.setup and one.call.setup.head for one in specs)
-    if has_heads and not await cluster.has_version(Since.SHARED_SETUPS):
-        specs = [replace(one, call=one.call and one.call.without_head()) for one in specs]
     is_in_own_run = not task_attempt() or program.startswith(DETACHED_PREFIX)
     if is_in_own_run and any(map(object_of, specs)):
         specs = [
@@ -109,13 +102,6 @@ def _with_caller(spec: JobSpec, caller: str) -> JobSpec:
     if spec.call is None or spec.call.object is None:
         return spec
     return replace(spec, call=replace(spec.call, object=replace(spec.call.object, caller=caller)))
-
-
-def _with_pickled_result(spec: JobSpec) -> JobSpec:
-    """During an upgrade, only a call without `returns_plain` keeps its own calls in a retry."""
-    if spec.call is None or not spec.call.keeps_calls:
-        return spec
-    return replace(spec, call=replace(spec.call, returns_plain=False, keeps_calls=False))
 
 
 async def start_run(

@@ -22,7 +22,6 @@ from titan.limits import SETUP_CHECK_START_S
 from titan.sdk.cluster import Cluster
 from titan.sdk.sending import start_run
 from titan.spec.model import JobSpec
-from titan.spec.version_gates import Since
 
 _AT_ONCE: Final = 16
 _POLL_S: Final = 0.1
@@ -37,8 +36,7 @@ _NOT_OF_LOADING: Final = (
 async def check_setups(cluster: Cluster, saves: Iterable[SavePipeline]) -> None:
     """Raise `Conflict` if that of a changed task fails. Its files must be uploaded."""
     tasks = [one for one in saves if len(one.jobs) == 1 and _has_setup(one.jobs[0])]
-    if tasks and await cluster.has_version(Since.MODEL_ENDPOINTS):
-        await each(tasks, partial(_check, cluster), at_once=_AT_ONCE)
+    await each(tasks, partial(_check, cluster), at_once=_AT_ONCE)
 
 
 def _has_setup(job: JobSpec) -> bool:

@@ -16,10 +16,11 @@ import msgspec
 from titan.config import has_fast_paths
 from titan.spec.field_rules import Condition, Fast, FieldRule, IsInput
 from titan.spec.model import Call, JobSpec
+from titan.spec.version_gates import Since
 from titan.spec.versions import Field, fields_of
 
 NEW_WORKER: Final = 7  # from this version, the state records what each worker reads
-LATEST_WORKER: Final = 12  # a worker that reads less (`Register.reads`) is old
+LATEST_WORKER: Final = 13  # a worker that reads less (`Register.reads`) is old
 
 _Verdict = Callable[[Field, FieldRule], bool | Condition]
 _decode_spec: Final = msgspec.msgpack.Decoder(JobSpec).decode
@@ -116,7 +117,7 @@ OLD_WORKER: Final = Check(  # before version 7
 )
 WORKER_7: Final = Check(lambda field, rule: field.since <= NEW_WORKER or rule.old_workers or False)
 WORKER_11: Final = Check(
-    lambda field, rule: field.since < LATEST_WORKER or rule.old_workers or False
+    lambda field, rule: field.since < Since.KEYED_OBJECTS or rule.old_workers or False
 )
 INPUTS: Final = tuple([field for field, rule in rules_of(JobSpec) if isinstance(rule, IsInput)])
 

@@ -16,7 +16,6 @@ from titan.ids import Digest
 from titan.spec.blob_index import BlobIndex
 
 MAGIC: Final = b"\0sealed\0"  # begins a sealed file
-CANNOT_SEAL: Final = "cannot_seal"  # the reason of a refusal before an upgrade is finalized
 _PREFIX: Final = "titan-sealed:"  # begins a sealed value of a variable
 
 # The sealed files of a split bundle follow this section, which lists nothing. The state has the sections of

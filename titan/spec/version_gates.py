@@ -255,6 +255,7 @@ class Since:
     ONE_REPLAY_RULE: Final = (
         13  # a task that replays does so until it completes or is told otherwise
     )
+    STEP_KEYS: Final = 13  # workers find the records of a task whose history has `PLAIN_KEYS`
 
 
 # The cluster versions that changed what a declaration means, such as the quoting of expressions.

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from titan import __version__
 from titan.errors import AccessDenied
-from titan.wire.messages import ROLE_CLIENT, ROLE_JOINER, ROLE_WORKER, Hello, MasterInfo, Register
+from titan.wire.messages import ROLE_CLIENT, ROLE_JOINER, ROLE_WORKER, Hello, MasterInfo
 
 
 class Release(NamedTuple):
@@ -21,13 +21,8 @@ class Release(NamedTuple):
     version: int
 
 
-FLOOR: Final = Release("0.6.0", version=11)
+FLOOR: Final = Release("0.7.0", version=12)
 
-TOO_OLD: Final = "too_old"  # the `reason` of these refusals
-# Greetings name their release only after this one. So an older worker is recognized by its
-# registration, an older client by its first read, and an older master by its status.
-_LAST_UNNAMED: Final = "0.6.0"
-_DOCTOR: Final = "doctor"  # the ID of `titan doctor`, whose reads state no version in that release
 _STOP_ALL: Final = "stop all masters, then start the new release on their data directories"
 
 
@@ -38,27 +33,16 @@ def release_order(release: str) -> tuple[int, ...]:
 
 def check_greeting(hello: Hello) -> None:
     """Raise `AccessDenied` if the caller's release is too old."""
-    if release_order(hello.release or _LAST_UNNAMED) >= release_order(FLOOR.name):
+    if release_order(hello.release) >= release_order(FLOOR.name):
         return
-    release = hello.release or f"{_LAST_UNNAMED} or earlier"
+    release = hello.release or f"before {FLOOR.name}"
     if hello.role == ROLE_WORKER:
-        raise _old_worker(release)
+        hint = f"install Titan {__version__} on this machine, and restart the worker"
+        raise _refusal(f"this worker runs Titan {release}", hint=hint)
     if hello.role in (ROLE_CLIENT, ROLE_JOINER):
-        raise _old_client(release)
+        hint = f"install Titan {__version__} where this client runs"
+        raise _refusal(f"this client runs Titan {release}", hint=hint)
     raise _refusal(f"the master at {hello.address} runs Titan {release}", hint=_STOP_ALL)
-
-
-def check_worker(registration: Register) -> None:
-    """Raise `AccessDenied` if the worker is too old. It then waits, and its jobs keep running."""
-    if registration.reads < FLOOR.version:
-        raise _old_worker(registration.version)
-
-
-def check_reader(hello: Hello, *, knows: int) -> None:
-    """Raise `AccessDenied` if a client's read shows that the client is too old."""
-    is_unknown = hello.role == ROLE_CLIENT and not hello.release and hello.id != _DOCTOR
-    if is_unknown and knows < FLOOR.version:
-        raise _old_client(f"before {FLOOR.name}")
 
 
 def check_master(master: MasterInfo) -> None:
@@ -69,16 +53,6 @@ def check_master(master: MasterInfo) -> None:
         raise _refusal(what, hint=_STOP_ALL)
 
 
-def _old_worker(release: str) -> AccessDenied:
-    hint = f"install Titan {__version__} on this machine, and restart the worker"
-    return _refusal(f"this worker runs Titan {release}", hint=hint)
-
-
-def _old_client(release: str) -> AccessDenied:
-    hint = f"install Titan {__version__} where this client runs"
-    return _refusal(f"this client runs Titan {release}", hint=hint)
-
-
 def _refusal(what: str, *, hint: str) -> AccessDenied:
     message = f"{what}, but Titan {__version__} works only with {FLOOR.name} and later"
-    return AccessDenied(message, hint=hint, reason=TOO_OLD)
+    return AccessDenied(message, hint=hint, reason="too_old")

@@ -467,9 +467,9 @@ async def _running(client: AsyncClient, target: Target) -> list[str]:
 def _held_note(target: Target, held: Sequence[str], *, clean_up: bool) -> str:
     names = output.some(held)
     if not clean_up:
-        return f"note: no compensations of {names} run, because only a worker of 0.6.0 can run them"
+        return f"note: no compensations of {names} run, because a held task cannot replay"
     return (
-        f"note: the clean-up of {names} waits for a worker of 0.6.0; to cancel without it, "
+        f"note: the clean-up of {names} waits until its hold ends; to cancel without it, "
         f"run `titan cancel {target}{output.here()}`"
     )
 

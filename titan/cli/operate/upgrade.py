@@ -24,7 +24,7 @@ from titan.cli.operate.upgrade_survey import OldWork, find_old_work
 from titan.cli.options import client_options
 from titan.common.polling import Poll
 from titan.errors import Conflict, NotFound, Unavailable
-from titan.spec.version_gates import Since
+from titan.wire.floor import FLOOR
 
 if TYPE_CHECKING:
     from titan.sdk import AsyncClient
@@ -42,7 +42,7 @@ def upgrade(*, rollback: bool) -> None:
     """Hold the cluster's version, and name the next step of an upgrade.
 
     Checks the cluster and its latest backup, shows the release of each machine, and lists the
-    tasks that only the older release can finish. It installs nothing, and you can repeat it at any
+    tasks that the new release cannot finish. It installs nothing, and you can repeat it at any
     time. The older release can return until `titan cluster finalize`.
 
     \b
@@ -51,14 +51,14 @@ def upgrade(*, rollback: bool) -> None:
       titan cluster upgrade --rollback
     """
     progress, seen, step = ask.run(_roll_back if rollback else _hold)
-    is_early = progress.version < Since.ONE_EDITION or progress.has_old_worker
+    is_early = progress.version < commands.VERSION or progress.has_old_worker
     old = ask.run(find_old_work) if is_early and not rollback else OldWork()
     if (
         old.tasks
         and step.action == "upgrade"
         and any(w.id == step.machine for w in progress.workers)
     ):
-        advice = "keep one worker of 0.6.0 until the listed tasks have finished, or they are held"
+        advice = f"keep one worker of {FLOOR.name} until the listed tasks have finished, or they are held"
         step = step._replace(text=f"{step.text}, but {advice}")
     warnings = [] if rollback else [*_backup_warnings(seen.plans), *old.warnings()]
     if output.wants_json():
@@ -74,8 +74,6 @@ def upgrade(*, rollback: bool) -> None:
                 "warnings": warnings,
                 "attention": seen.problems,
                 "old_tasks": old.tasks,
-                "old_pipelines": old.pipelines,
-                "old_services": old.services,
                 "next": step._asdict(),
             }
         )
@@ -94,7 +92,7 @@ def upgrade(*, rollback: bool) -> None:
     output.say("")
     if old.tasks:
         shown = [tuple(one.values()) for one in old.tasks[:_TASKS_SHOWN_MAX]]
-        output.print_table(("namespace", "run", "task of edition 1 or 2"), shown, empty="")
+        output.print_table(("namespace", "run", "task with old records"), shown, empty="")
         more = len(old.tasks) - len(shown)
         output.say(f"and {more:,} more, which --json lists\n" if more else "")
     for plan in seen.plans:
@@ -152,7 +150,7 @@ async def _survey(client: AsyncClient) -> tuple[Progress, Seen]:
 
 async def _hold(client: AsyncClient) -> tuple[Progress, Seen, Step]:
     progress, seen = await _survey(client)
-    if progress.has_old_worker and progress.version == progress.supported == Since.ONE_EDITION:
+    if progress.has_old_worker and progress.version == progress.supported == commands.VERSION:
         return progress, seen, progress.next_step()  # The last upgrade is still being finished.
     if not progress.is_held:
         await client._write(Bar(holder=hold_of(progress.version)))

@@ -11,7 +11,6 @@ from titan.api import commands
 from titan.api.masters import version_of
 from titan.api.upgrades import RELEASES
 from titan.api.workers import WorkerView
-from titan.spec.version_gates import Since
 from titan.wire.floor import release_order
 from titan.wire.messages import ClusterInfo, MasterInfo
 
@@ -57,9 +56,10 @@ class Progress:
 
     @property
     def has_old_worker(self) -> bool:
-        """Whether a worker of 0.6.0 is left, which can still finish the tasks that will be held."""
-        first = release_order(RELEASES[Since.ONE_EDITION])
-        return any(release_order(one.version) < first for one in self.workers)
+        """Whether a worker of the previous release is left, which may finish tasks that are held."""
+        return any(
+            release_order(one.version)[:2] < release_order(__version__)[:2] for one in self.workers
+        )
 
     def next_step(self) -> Step:
         """Return what to do next in an upgrade."""

@@ -1,4 +1,4 @@
-"""Finds the stored work of editions 1 and 2 before an upgrade, with queries that 0.6.0 answers."""
+"""Finds the tasks that an upgrade will hold, with queries that the previous release answers."""
 
 from __future__ import annotations
 
@@ -11,19 +11,14 @@ from msgspec.structs import replace
 
 from titan.api import old_records
 from titan.api.calls import EarlierCalls, GetEarlierCalls
-from titan.api.jobs import GetJobSpec, JobView, ListJobs
+from titan.api.jobs import JobView, ListJobs
 from titan.api.namespaces import ListNamespaces, NamespaceView
-from titan.api.pipelines import GetPipeline, ListPipelines, PipelineView
 from titan.api.runs import ListRuns, RunView
-from titan.api.services import ListServices, ServiceView
 from titan.api.states import SUSPENDED
 from titan.cli import output
 from titan.errors import NotFound
-from titan.ids import JobId
 from titan.limits import LIST_PAGE_MAX, UPGRADE_SURVEY_READS_MAX
 from titan.sdk.task.holding import has_old_records
-from titan.spec import editions
-from titan.spec.model import JobSpec
 
 if TYPE_CHECKING:
     from titan.sdk import AsyncClient
@@ -37,28 +32,19 @@ class OldWork:
     """Each row names its namespace. `is_complete` is False if the cluster has too much to read it all."""
 
     tasks: list[dict[str, str]] = field(default_factory=list)
-    pipelines: list[dict[str, str]] = field(default_factory=list)
-    services: list[dict[str, str]] = field(default_factory=list)
     is_complete: bool = True
 
     def warnings(self) -> Iterator[str]:
         """Say what the upgrade means for this work, and what to do."""
         if self.tasks:
             yield (
-                f"{output.counted(len(self.tasks), 'unfinished task')} with records of edition 1 or "
-                "2 will be held once no worker of 0.6.0 is left. For each, "
-                + old_records.ways_out("RUN --namespace NAME")
+                f"this release cannot replay {output.counted(len(self.tasks), 'unfinished task')}, "
+                "and holds such tasks. For each, " + old_records.ways_out("RUN --namespace NAME")
             )
-        for rows, what in (self.pipelines, "saved pipelines"), (self.services, "services"):
-            if names := [f"{row['namespace']}/{row['name']}" for row in rows]:
-                yield (
-                    f"these {what} were stored with edition 1 or 2, and will run under today's "
-                    f"rules, which the changelog lists: {output.some(names)}"
-                )
         if not self.is_complete:
             yield (
-                "the cluster has too much work to check all of it for editions 1 and 2; once the "
-                "masters and workers are upgraded, `titan status` lists the held tasks"
+                "the cluster has too much work to check all of it for old records; after the "
+                "upgrade, `titan status` lists the held tasks"
             )
 
 
@@ -82,25 +68,10 @@ class _Survey:
         return self.found.is_complete
 
     async def add(self, cluster: Cluster, *, namespace: str) -> None:
-        where = {"namespace": namespace}
         async for job in self._begun_jobs(cluster):
             with suppress(NotFound):  # Its run has been deleted meanwhile.
                 if await _would_be_held(cluster, job):
-                    self.found.tasks.append(where | {"run": job.run, "job": job.id})
-        names = ListPipelines()
-        while self._may_read() and (page := await cluster.read(names, list[PipelineView])):
-            for query in [GetPipeline(name=one.name) for one in page if self._may_read()]:
-                with suppress(NotFound):
-                    jobs = (await cluster.read(query, PipelineView)).jobs
-                    if not all(editions.is_current(job.edition) for job in jobs):
-                        self.found.pipelines.append(where | {"name": query.name})
-            names = replace(names, after=page[-1].name)
-        for one in await cluster.read(ListServices(), list[ServiceView]):
-            if one.service in ("", one.name) and self._may_read():
-                with suppress(NotFound):
-                    spec = await cluster.read(GetJobSpec(run=one.run, job=JobId(one.name)), JobSpec)
-                    if not editions.is_current(spec.edition):
-                        self.found.services.append(where | {"name": one.name})
+                    self.found.tasks.append({"namespace": namespace, "run": job.run, "job": job.id})
 
     async def _begun_jobs(self, cluster: Cluster) -> AsyncIterator[JobView]:
         """Yield the unfinished jobs that have had an attempt. A run of queued calls is still PENDING."""

@@ -151,7 +151,7 @@ def _plan(repository: Repository, source: GitSource, *, prune: bool) -> list[Row
         faults += dependencies.losses(
             specs,
             deleted={row.name for row in rows if prune and row.change == GONE},
-            known=await client.tables.list() if await client.tables._exist() else [],
+            known=await client.tables.list(),
             triggers={name: [view.spec for view in own] for name, own in deployed.triggers.items()},
         )
         if faults:

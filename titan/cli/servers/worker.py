@@ -205,8 +205,6 @@ def _data_unless_check(ctx: click.Context, param: click.Parameter, value: Path |
               help="Read the join token from this file, or from standard input for -.")  # fmt: skip
 @own_files_options()
 @click.option("--temporary", is_flag=True, hidden=True)
-# Masters of 0.6.0 launch the workers of their pools with this option.
-@click.option("--capability", "launch_tags", multiple=True, hidden=True)
 @click.option("--launch", default="", hidden=True)
 @click.option("--launched-in", hidden=True, type=click.Path(file_okay=False, path_type=Path))
 @log_options()
@@ -243,7 +241,6 @@ def worker(
     tls_ca: Path | None,
     temporary: bool,
     launch: str,
-    launch_tags: tuple[str, ...],
     launched_in: Path | None,
     log: LogOutput,
     die_with_parent: int,
@@ -285,7 +282,7 @@ def worker(
     limits_ms = [one for one in (time_limit_ms, allocation.left_ms) if one is not None]
     config = WorkerConfig(
         masters=masters or (DEFAULT_LISTEN,),
-        capabilities=(*capabilities, *launch_tags),
+        capabilities=capabilities,
         slots=slots or allocation.cpus or default_slots(),
         data_dir=data,
         lasting_volumes=lasting_folder("volumes") if temporary else None,

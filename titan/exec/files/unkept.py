@@ -44,8 +44,6 @@ _OWN_FILES: Final = re.compile(
             r"output(\.line|\.pipe)?|command|exit-code|left-running|value-.{32,}",
             r"script-[0-9a-f]{13,}",  # see `titan/sdk/task/scripts.py`
             rf"{CALL_FILE_NAME}\.(end|state|value|value\.copy)",
-            # Titan 0.6.0 writes these, as the previous worker or from the job's own environment.
-            r"\.function-time|undeclared|checkpoint-saves|git-trace",
         )
     )
 )

@@ -190,7 +190,6 @@ class Host:
             cpu_us=cpu_us,
             memory_kb=memory_kb,
             libraries=self._imports.news(),
-            leaves_log=True,
             held_inodes=open_inodes() if order.has_artifacts else (),
         )
 

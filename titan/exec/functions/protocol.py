@@ -147,7 +147,7 @@ class CallEnd(msgspec.Struct, array_like=True, frozen=True):
     last_because: str = ""  # with `is_last`
     notes: bytes = b""  # of its result
     libraries: tuple[bytes, ...] = ()  # newly imported: see `libraries.py`
-    leaves_log: bool = False  # A worker of 0.6.0 switches a masked log only if this is set.
+    leaves_log: bool = False  # Nobody reads it, but the later fields must keep their positions.
     held_inodes: tuple[int, ...] = ()  # after a call with artifacts: see `held_files.py`
     has_outside_input: bool = False  # see `outside_inputs.py`
     # Of a keyed object that the call leaves. Empty if the process keeps it, or has written `state_file`.

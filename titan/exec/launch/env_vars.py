@@ -61,9 +61,6 @@ ROOTS_NAME: Final = "TITAN_ROOTS"  # whom a job trusts, as PEM: it may see no fi
 TOKEN_NAME: Final = "TITAN_JOB_TOKEN"  # noqa: S105 - what it is called
 OUTPUT_FILE_NAME: Final = "TITAN_OUTPUT"
 CHECKPOINT_DIR_NAME: Final = "TITAN_CHECKPOINT_DIR"
-# Any Python that a job starts may have Titan 0.6.0 installed. Without this variable, that release follows
-# edition 1 inside a job, and writes step records that no later release can replay.
-_FOR_0_6_0: Final = "TITAN_EDITION"
 
 
 class Base(dict[str, str]):
@@ -145,7 +142,6 @@ def of_process(
         "TITAN_CALL_BUNDLE": bundle,
         "TITAN_CALL_FOLDER": str(cwd),
         "TMPDIR": str(tmp),
-        _FOR_0_6_0: "3",
     }
     if roots:
         own[ROOTS_NAME] = roots
@@ -187,7 +183,6 @@ def of_attempt(
         b"TITAN_MASTERS": os.fsencode(masters),
         os.fsencode(OUTPUT_FILE_NAME): os.fsencode(output),
         os.fsencode(CHECKPOINT_DIR_NAME): os.fsencode(checkpoint),
-        _FOR_0_6_0.encode(): b"3",
     }
     if order.spec.type == "service":
         own[SERVICE_VARIABLE.encode()] = b"1"

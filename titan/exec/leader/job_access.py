@@ -6,7 +6,6 @@ import contextlib
 import os
 from typing import Final
 
-from titan.errors import ConnectionLost
 from titan.exec.config import WorkerConfig
 from titan.wire.cluster_owners import JOB_KEY_VARIABLE, OWNER_VARIABLE, trusted_owners
 from titan.wire.endpoint import dial
@@ -32,8 +31,7 @@ class JobAccess:
         if not self._needs_key:
             return
         connection = await dial(address, Hello(role=ROLE_CLIENT), Refusing())
-        # A master of 0.6.0 hangs up on this request, and admits everybody.
-        with contextlib.closing(connection), contextlib.suppress(ConnectionLost):
+        with contextlib.closing(connection):
             answer = await connection.call(GetJobKey(), timeout_s=_TIMEOUT_S)
             if isinstance(answer, JobKey) and answer.key:
                 self.variables[JOB_KEY_VARIABLE] = answer.key

@@ -51,7 +51,6 @@ class Config(msgspec.Struct, frozen=True, kw_only=True):
     peers: tuple[str, ...] = ()
     linger_ms: int = 0  # it keeps running for this long without a worker
     index: int = 0  # of the leader's route table
-    can_publish: bool = True  # A worker of 0.6.0 publishes no port unless the greeting has this.
 
 
 class Status(msgspec.Struct, frozen=True, kw_only=True):

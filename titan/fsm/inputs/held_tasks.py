@@ -1,4 +1,4 @@
-"""Finds the held tasks, whose next attempt would inherit records of edition 1 or 2. Changes nothing.
+"""Finds which workers can replay the records of a task, and the held tasks, for which there is none.
 
 The planner and queries ask here, and apply never does. See "Held tasks" in `titan/fsm/DESIGN.md`.
 """
@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from titan.api import old_records
 from titan.api.states import JobState
-from titan.api.steps import CALL_ENTRY
+from titan.api.steps import CALL_ENTRY, PLAIN_KEYS
 from titan.fsm.inputs.added_jobs import earlier_calls
 from titan.fsm.inputs.identity import input_identity
 from titan.fsm.inputs.inheritance import Inheritance, inheritance
@@ -19,13 +19,22 @@ from titan.fsm.inputs.progress import changes_since
 from titan.fsm.kernel.handlers import Budget, Stamp, Turn
 from titan.fsm.results.callers import progress_of, steps_of
 from titan.fsm.rules.retry_policy import decode_spec
-from titan.fsm.rules.worker_policies import allows, could_ever_fit, is_open_for, traits_of
+from titan.fsm.rules.worker_policies import allows, could_ever_fit, is_old, is_open_for, traits_of
 from titan.fsm.state.inputs import Progress
-from titan.fsm.state.model import Job, Run, State, Worker
+from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.watched import read_only
 from titan.limits import SUMMARY_JOBS_READ_MAX
 from titan.spec import editions
 from titan.spec.version_gates import Since
+from titan.spec.worker_policy import JobTraits
+
+
+def traits_with_records(run: Run, job: Job) -> JobTraits:
+    """Return the job's traits, with the version of worker that finds its records."""
+    traits, progress = traits_of(run, job), progress_of(run, job)
+    if progress is not None and PLAIN_KEYS in progress.history:
+        return traits._replace(worker_version=Since.STEP_KEYS)
+    return traits
 
 
 def may_have_held_task(state: State, run: Run) -> bool:
@@ -41,23 +50,24 @@ def first_held_task(state: State, run: Run) -> Job | None:
 
 
 def is_held_task(state: State, run: Run, job: Job) -> bool:
-    """Tell whether the job needs a worker of 0.6.0, and none could run it."""
-    if not needs_old_worker(state, run, job):
+    """Tell whether the job has old records, and no worker that could replay them may run it."""
+    if not inherits_old_records(state, run, job):
         return False
     traits = traits_of(run, job)
-    return not any(
+    return not suits_old_worker(run, job) or not any(
         is_open_for(one, job.demand) and could_ever_fit(one, job.demand) and allows(one, traits)
-        for one in filter(is_old_worker, state.workers.values())
+        for one in filter(is_old, state.workers.values())
     )
 
 
-def is_old_worker(worker: Worker) -> bool:
-    """Tell whether the worker can replay the records of editions 1 and 2."""
-    return 0 < worker.reads < Since.ONE_EDITION
+def suits_old_worker(run: Run, job: Job) -> bool:
+    """Tell whether a worker of the previous release may try the job's old records."""
+    progress = progress_of(run, job)
+    return progress is not None and old_records.suits_previous_release(progress.history)
 
 
-def needs_old_worker(state: State, run: Run, job: Job) -> bool:
-    """Tell whether the job waits for an attempt that only a worker of 0.6.0 may get."""
+def inherits_old_records(state: State, run: Run, job: Job) -> bool:
+    """Tell whether the job waits for an attempt whose records this release cannot replay."""
     if not job.attempts or job.state is not JobState.PENDING:
         return False
     before, steps = progress_of(run, job), steps_of(state, run, job)

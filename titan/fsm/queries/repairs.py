@@ -36,7 +36,7 @@ from titan.fsm.mutations.marking import MARKABLE
 from titan.fsm.queries.lineage import Redone, dependents
 from titan.fsm.repairs.backfills import stops
 from titan.fsm.repairs.handlers import check
-from titan.fsm.repairs.kept_steps import has_steps_to_keep, movable, with_default
+from titan.fsm.repairs.kept_steps import movable, with_default
 from titan.fsm.repairs.repeated_steps import steps_of_repair
 from titan.fsm.repairs.versions import is_waiting
 from titan.fsm.results.callers import tasks_above
@@ -52,7 +52,6 @@ from titan.spec.dates import ranges_of
 from titan.spec.namespaces import plain, qualified
 from titan.spec.problems import did_you_mean
 from titan.spec.timetable import date_at, times_on
-from titan.spec.version_gates import Since
 
 _SHOWN_MAX: Final = 3
 _TIMES_PER_CALENDAR: Final = 4  # finding so many costs about as much as parsing a calendar
@@ -153,7 +152,6 @@ def plan_repair(
             gone += forgotten(state, repair, names=names)
     found += [one for one in gone if one.refused][:REPAIR_RUNS_MAX]
     left_out += [one for one in gone if not one.refused]
-    can_check = state.version >= Since.REPAIR_CONDITIONS
     return RepairPlan(
         action=repair.action,
         dry_run=True,
@@ -163,8 +161,8 @@ def plan_repair(
         backfills=list(stops(state, repair)) if repair.batch is None else [],
         projects=projects,
         dependents=dependents(state, _redone(state, found, action=repair.action)),
-        if_state=search_of(repair).state if can_check else "",
-        if_calls=repair.calls if can_check else "",
+        if_state=search_of(repair).state,
+        if_calls=repair.calls,
     )
 
 
@@ -364,8 +362,6 @@ def _plan(state: State, run: Run, repair: Repair, *, code: UseCode | None) -> Ru
         clean_up=repair.clean_up,
         code=code,
     )
-    if state.version < Since.KEPT_STEPS and has_steps_to_keep(state, run, command):
-        view, command = replace(view, needs_keep_steps=True), replace(command, keep_steps=True)
     found = check(state, run, with_default(state, run, command), budget=Budget())
     if isinstance(found, Rejected):
         return replace(view, refused=found.code, why=found.why)

@@ -9,7 +9,7 @@ from typing import Final
 
 from titan.spec import editions
 from titan.spec.dependencies import is_dependency
-from titan.spec.fast_paths import LATEST_WORKER, NEW_WORKER, OLD_WORKER, WORKER_7, WORKER_11
+from titan.spec.fast_paths import NEW_WORKER, OLD_WORKER, WORKER_7, WORKER_11
 from titan.spec.model import JobSpec
 from titan.spec.sharing import counts_only_running
 from titan.spec.task_signature import stored_arguments
@@ -104,7 +104,7 @@ def features_of(spec: JobSpec, *, encoded: bytes, version: int) -> int:
     if version >= Since.EDITION_3 and editions.is_current(spec.edition):
         found |= Feature.NEEDS_WORKER_10
     is_method = spec.call is not None and spec.call.setup and spec.call.setup.arguments is not None
-    if version >= LATEST_WORKER and (
+    if version >= Since.KEYED_OBJECTS and (
         is_method or stored_arguments(spec) or not WORKER_11.allows(spec)
     ):
         found |= Feature.NEEDS_WORKER_12

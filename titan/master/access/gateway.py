@@ -26,7 +26,6 @@ from titan.master.access.admission import Admission, Priority, priority_of
 from titan.master.peers.forwarding import LeaderForwarding
 from titan.master.state.replica import Replica
 from titan.security.permissions import EVERYBODY, ON_MASTER, Principal, need
-from titan.wire import floor
 from titan.wire.channel import Stream
 from titan.wire.connection import Connection
 from titan.wire.handler import Refusing
@@ -189,8 +188,6 @@ class ClientHandler(Refusing):
 
     def on_call(self, connection: Connection, message: Message) -> Reply:
         """Serve a call. Writes and reads are admitted by the command or query inside them."""
-        if isinstance(message, Read):
-            floor.check_reader(connection.hello, knows=message.knows)
         if self._is_in_doubt(message):
             return self._call_confirmed(connection, message)
         return self._call(message)
@@ -212,8 +209,6 @@ class ClientHandler(Refusing):
         self, connection: Connection, message: Message, channel: Stream
     ) -> Message:
         """Serve a channel."""
-        if isinstance(message, Read):
-            floor.check_reader(connection.hello, knows=message.knows)
         if self._is_in_doubt(message):
             await self._confirm(connection)
         if not (isinstance(message, Read) or self._caller.forwarded):

@@ -11,17 +11,12 @@ import contextlib
 import hmac
 import os
 from collections.abc import Awaitable, Callable, Iterable
-from typing import Final
 
 from titan.errors import AccessDenied
 from titan.security.keyring import Key, Keyring, KeyringMissing
 from titan.wire.cluster_owners import OTHER_USER, name_of, uid_of
-from titan.wire.floor import FLOOR
 from titan.wire.messages import GetJobKey, JobKey
 from titan.wire.socket_owners import UNKNOWN, caller_of
-
-_JOB_UIDS_FROM: Final = 0x7000_0000  # see `titan/exec/host/job_user.py`
-_JOB_USERS: Final = ("titan-job", "nobody")
 
 
 class LocalUsers:
@@ -33,17 +28,16 @@ class LocalUsers:
         *,
         keyring: Keyring,
         shared_key: Callable[[], Awaitable[Key]],
-        version: Callable[[], int],
     ) -> None:
         self._uids = {0, os.geteuid(), *map(uid_of, allowed)}
-        self._keyring, self._shared_key, self._version = keyring, shared_key, version
+        self._keyring, self._shared_key = keyring, shared_key
 
     def check(self, transport: asyncio.BaseTransport | None, *, job_key: str = "") -> None:
         """Raise `AccessDenied` unless the caller on this connection is admitted."""
         uid = UNKNOWN
         if transport is not None and (theirs := transport.get_extra_info("peername")):
             uid = caller_of(ours=transport.get_extra_info("sockname"), theirs=theirs)
-        if uid in self._uids or self._is_job_key(job_key) or self._may_be_older_job(uid):
+        if uid in self._uids or self._is_job_key(job_key):
             return
         raise AccessDenied(
             f"this local cluster admits only its owner, the user {name_of(os.geteuid())}",
@@ -65,8 +59,3 @@ class LocalUsers:
             real = self._derived(text.rpartition(".")[0])
             return hmac.compare_digest(real.encode(), text.encode())
         return False
-
-    def _may_be_older_job(self, uid: int) -> bool:
-        """Until an upgrade is finished, `--run-as` jobs of the previous release call back without a key."""
-        is_upgrading = self._version() == FLOOR.version
-        return is_upgrading and (uid >= _JOB_UIDS_FROM or name_of(uid) in _JOB_USERS)

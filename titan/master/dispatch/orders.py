@@ -13,7 +13,6 @@ from itertools import compress, islice
 import msgspec
 
 from titan.api.commands import VERSION
-from titan.api.old_records import is_checked
 from titan.api.states import JobState
 from titan.errors import Conflict, NotFound
 from titan.fsm.expressions.filling import filled_spec, source_of
@@ -24,7 +23,7 @@ from titan.fsm.jobs.foreach import instances
 from titan.fsm.namespaces.generations import generation_of
 from titan.fsm.replicas.counts import may_sleep
 from titan.fsm.replicas.routes import port_use
-from titan.fsm.results.callers import has_past, progress_of
+from titan.fsm.results.callers import has_past
 from titan.fsm.runs.debugging import check_stored_inputs, original_of
 from titan.fsm.sharing.keyed_objects import held_by
 from titan.fsm.state.features import Feature
@@ -47,7 +46,6 @@ from titan.master.dispatch.volumes import folders_for
 from titan.spec import address_env, namespaces
 from titan.spec.call_marks import DETACHED_PREFIX
 from titan.spec.conditions import ITEM, ITEM_TEXT, item_text
-from titan.spec.editions import is_current
 from titan.spec.file_names import named
 from titan.spec.globs import first_match, needs_of, read_input
 from titan.spec.manifest import Manifest, listed_bytes
@@ -55,7 +53,6 @@ from titan.spec.model import BlobRef, Call, JobSpec, Scalar
 from titan.spec.operations import ExpressionError
 from titan.spec.param_names import variables
 from titan.spec.service import DEFAULT_DRAIN_MS, variable_of
-from titan.spec.version_gates import Since
 from titan.spec.versions import known_to, newest_part
 from titan.spec.warm_calls import overlaps
 from titan.wire.attempt_details import OUTDATED
@@ -197,7 +194,7 @@ def _order(
         declared = _with_arguments(declared, run, parameters)
     if run.is_detached and run.pipeline:  # as variables, its arguments would need a process each
         parameters = {}
-    if run.is_detached and reads >= Since.DETACHED_FILES:
+    if run.is_detached:
         declared = _keeping_files(declared)
     spec = declared if reads >= VERSION else known_to(declared, version=reads)
     if spec is not declared:
@@ -207,9 +204,6 @@ def _order(
             "worker %s is older and runs '%s' without %s", attempt.worker, job.id, part, extra=about
         )
     env = variables({name: _text(value) for name, value in parameters.items()}) | dated
-    progress = progress_of(run, job) if reads < Since.ONE_EDITION else None
-    if progress is not None and is_checked(progress.history) and not is_current(spec.edition):
-        env["TITAN_EDITION"] = "3"  # The SDK of 0.6.0 would replay its records as edition 1.
     if run.namespace != DEFAULT_NAMESPACE:
         env[namespaces.VARIABLE] = run.namespace
     if spec.instance_of and ITEM in spec.env:

@@ -27,7 +27,6 @@ from titan.spec.date_uses import why_not_start
 from titan.spec.json_schema import json_schema
 from titan.spec.model import Input, JobSpec, Scalar
 from titan.spec.problems import Problem
-from titan.spec.version_gates import Since
 from titan.wire.messages import Seal, Sealed
 
 
@@ -232,8 +231,6 @@ async def _packed(api: Api, draft: Draft, *, joins: Joins = None) -> Packed:
 
 async def _sealed(api: Api, draft: Draft, *, joins: Joins = None) -> Packed:
     async def seal(contents: Sequence[bytes]) -> Sequence[bytes]:
-        if api.state.version < Since.SEALED:  # The project that it edits is stored in clear.
-            return contents
         asked = api.admitted(Seal(contents=tuple(contents)))
         return (await api.gateway.ask(asked, Sealed, by=api.caller)).contents
 

@@ -43,7 +43,6 @@ from titan.master.watch.feed import Follower, Interest
 from titan.spec.namespaces import PARAMETER
 from titan.spec.scopes import may_only_call
 from titan.spec.task_signature import read_signature
-from titan.spec.version_gates import Since
 from titan.wire.room import room
 
 _LOOK_S: Final = 2.0  # between checks that the caller is still there, and still admitted
@@ -167,11 +166,8 @@ class CallAnswer:
         return Conflict(why, hint="its log says why", reason="no_json")
 
     def _json(self, data: bytes, notes: bytes) -> msgspec.Raw:
-        withholds = self._api.state.version >= Since.HTTP_ANSWERS
         try:
-            return msgspec.Raw(
-                answer_in(data, notes, is_declared=self._lists_objects, withholds=withholds)
-            )
+            return msgspec.Raw(answer_in(data, notes, is_declared=self._lists_objects))
         except NoJson:
             raise self._no_json() from None
         except NotAnswered:

@@ -25,7 +25,6 @@ from titan.master.http.derived import reads, writes
 from titan.master.http.effects import of_deletion
 from titan.master.http.endpoint import Call, Endpoint, Page, ReadQuery
 from titan.spec.backups import why_not_times
-from titan.spec.version_gates import Since
 
 
 class SnapshotRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -111,7 +110,7 @@ async def edit_schedule(api: Api, call: Call) -> VolumeChange:
         cron=new.cron,
         timezone=new.timezone,
         stop=new.stop,
-        if_revision=known.revision if api.state.version >= Since.SNAPSHOT_EDITS else None,
+        if_revision=known.revision,
     )
     return VolumeChange((await api.write(command, key=call.idempotency_key)).index)
 

@@ -19,7 +19,6 @@ from titan.master.keys.exchange import KeyExchange
 from titan.security.keyring import SEALING, Keyring, KeyringMissing
 from titan.security.sealing import key_for, seal, unseal
 from titan.spec import sealed
-from titan.spec.version_gates import Since
 from titan.wire.messages import RunAttempt, Seal, Sealed
 
 
@@ -39,8 +38,6 @@ class Sealing:
 
     async def serve(self, message: Seal) -> Sealed:
         """Seal the contents for the request's namespace. Raises `UserError`, `Unavailable`."""
-        if self.state().version < Since.SEALED:
-            raise UserError("the upgrade of the cluster is not finished")
         contents = message.contents
         if len(contents) > SEALED_AT_ONCE_MAX or sum(map(len, contents)) > SEALED_BYTES_MAX:
             raise LimitExceeded(
@@ -52,19 +49,14 @@ class Sealing:
         return Sealed(contents=tuple(seal(one, key=key) for one in contents))
 
     async def opened(
-        self, order: RunAttempt, *, declared: dict[str, str], namespace: str, reads: int
+        self, order: RunAttempt, *, declared: dict[str, str], namespace: str
     ) -> RunAttempt:
         """Return the order with its variables in clear, and with the keys to its files.
 
         Only a value that is `declared` so is opened, and not one that an expression has taken from a
-        parameter. `reads` is the version of the worker. Raises `TitanError`.
+        parameter. Raises `TitanError`.
         """
         has_files = has_sealed_files(self.state(), order.bundle)
-        if has_files and reads < Since.SEALED:
-            raise UserError(
-                "the worker is too old to open the project's sealed files, such as .env",
-                hint="upgrade it",
-            )
         keys, env = await self._keys_of(namespace), dict(order.spec.env)
         names = tuple(sealed.names_in(declared))
         for name in names:

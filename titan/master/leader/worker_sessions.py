@@ -33,13 +33,13 @@ from titan.api.workers import (
 from titan.config import is_loopback
 from titan.errors import AccessDenied, Conflict, ConnectionLost, NotLeader, TitanError, Unavailable
 from titan.fsm.backups import restore_counters
+from titan.fsm.inputs.held_tasks import traits_with_records
 from titan.fsm.jobs import dbt_models
 from titan.fsm.jobs.attempts import PREEMPTED
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.replicas.routes import unknown_uses
 from titan.fsm.rules.ranks import is_rank
 from titan.fsm.rules.retry_policy import decode_spec
-from titan.fsm.rules.worker_policies import traits_of
 from titan.fsm.runs.debugging import original_of
 from titan.fsm.secrets.uses import names_of
 from titan.fsm.services.handlers import has_leaving
@@ -73,9 +73,7 @@ from titan.spec import sealed, traceparent
 from titan.spec.fast_paths import LATEST_WORKER
 from titan.spec.manifest import Manifest
 from titan.spec.operations import ExpressionError
-from titan.spec.version_gates import Since
 from titan.spec.versions import known_to
-from titan.wire import floor
 from titan.wire.channel import Channel
 from titan.wire.connection import Connection
 from titan.wire.handler import Refusing
@@ -161,7 +159,6 @@ class WorkerSession(Refusing):
             return super().on_call(connection, message)
         if connection.is_encrypted and message.worker != connection.hello.id:  # its certificate's
             raise AccessDenied(f"{connection.hello.id} cannot register as {message.worker}")
-        floor.check_worker(message)
         self.connection = connection
         return self._sessions.register(self, message)
 
@@ -433,7 +430,8 @@ class WorkerSessions:
         state = self._state
         run = state.runs[attempt.run]
         job = run.jobs[attempt.job]
-        if session.reads < LATEST_WORKER and session.reads < traits_of(run, job).worker_version:
+        is_old = session.reads < LATEST_WORKER
+        if is_old and session.reads < traits_with_records(run, job).worker_version:
             assert session.offers is not None
             self._describe(session, session.offers)  # the state does not know its version yet
             self._insist(session, ReleaseAttempt(attempt=attempt.id, cause="retracted"))
@@ -475,7 +473,7 @@ class WorkerSessions:
             if is_sealed:
                 declared = decode_spec(job).env
                 order = await self._secrets.sealing.opened(
-                    order, declared=declared, namespace=run.namespace, reads=session.reads
+                    order, declared=declared, namespace=run.namespace
                 )
         except TitanError as error:
             detail = f"{error}; {error.hint}" if error.hint else str(error)
@@ -582,7 +580,7 @@ class WorkerSessions:
             session.worker, without_harmless(message, self._state, session.worker)
         )
         self._leadership.service_load.report_usage(session.worker, message.usage)
-        self._leadership.service_load.report_running(session.worker, message.attempts or ())
+        self._leadership.service_load.report_running(session.worker, message.attempts)
         session.counts = message.counts
         worker = self._state.workers.get(session.worker)
         # The description of an earlier session may be committed after that of this one.
@@ -597,7 +595,7 @@ class WorkerSessions:
         if worker is not None and (message.building or session.is_building):
             session.is_building = self._record_builds(worker, message.building)
         if worker is not None and (worker.unconfirmed or worker.stopping):
-            self._confirm_exits(worker, message.attempts or ())
+            self._confirm_exits(worker, message.attempts)
 
     def _interval_ms(self, session: WorkerSession, message: Heartbeat) -> int:
         """Return the time between the worker's heartbeats, or 0 for the usual interval."""
@@ -749,7 +747,7 @@ class WorkerSessions:
             remote_host=message.remote_host,
             beacon=message.beacon,
         )
-        self._insist(session, known_to(health, version=self._state.version))
+        self._insist(session, health)
 
     def _insist(
         self, session: WorkerSession, command: Command, *, then: Callable[[], None] = lambda: None
@@ -842,8 +840,7 @@ class WorkerSessions:
     def tell_of_end(self, run: RunId) -> None:
         """Tell the workers that have made calls of the run that it has ended."""
         for worker in self._calling.pop(run, ()):
-            if (session := self._by_worker.get(worker)) and session.reads >= Since.ENDED_RUNS:
-                self.tell(worker, RunOver(run=run))
+            self.tell(worker, RunOver(run=run))
 
     def tell_of_loan(self, attempt: AttemptId) -> None:
         """Tell the worker whether the attempt takes its slots."""

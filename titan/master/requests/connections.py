@@ -128,7 +128,6 @@ class Connections:
         status, members = self.member.raft.status, self.member.masters()
         reached = {self.member.identity.address, *status.peers_up}
         welcome = Welcome(
-            has_namespaces=True,
             cluster_version=self.replica.state.version,
             cluster_id=ours,
             age=age_of(self.replica.state),

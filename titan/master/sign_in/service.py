@@ -28,7 +28,6 @@ from titan.master.keys.exchange import KeyExchange
 from titan.security.keyring import Key, Keyring
 from titan.security.permissions import ROLES, signature
 from titan.security.seals import Seals
-from titan.spec.versions import needed_version
 from titan.wire.messages import (
     BeginSignIn,
     Enrolled,
@@ -251,9 +250,8 @@ class SignIns:
         return done
 
     async def record(self, login: RecordLogin) -> None:
-        """Put a sign-in into the audit log. Before version 12, only those by password have a record."""
-        if needed_version(login) <= self._state().version:
-            await self.apply(login, who=signature(login.name, login.how))
+        """Put a sign-in into the audit log."""
+        await self.apply(login, who=signature(login.name, login.how))
 
     async def _commit(self, command: ClientCommand, *, who: str) -> WriteDone:
         message = Write(

@@ -11,9 +11,9 @@ import heapq
 from collections.abc import Hashable, Iterator
 from typing import Final
 
-from titan.fsm.inputs.held_tasks import is_old_worker, needs_old_worker
+from titan.fsm.inputs.held_tasks import inherits_old_records, suits_old_worker, traits_with_records
 from titan.fsm.kernel.events import VolumeChanged
-from titan.fsm.rules.worker_policies import traits_of
+from titan.fsm.rules.worker_policies import is_old
 from titan.fsm.sharing.keyed_objects import only_worker
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Demand, Job, Run, State, Worker
@@ -25,7 +25,9 @@ from titan.sched.ready.intake import Intake
 from titan.sched.ready.priority_line import ReadyJob
 from titan.sched.ready.turns import flow_of
 
-OLD_EDITIONS: Final = "editions 1 and 2"  # Only a held task requires this tag.
+# Only tasks with old records require these tags, and no worker has the second.
+OLD_RELEASE: Final = "the previous release"
+OLD_EDITIONS: Final = "editions 1 and 2"
 _ANY_HOST: Final = "room for new volumes"
 _HOME: Final = "the volumes of "
 
@@ -33,8 +35,8 @@ _HOME: Final = "the volumes of "
 def tags_of(worker: Worker) -> tuple[str, ...]:
     """The worker's capabilities, with the implicit ones."""
     tags = worker.capabilities
-    if is_old_worker(worker):
-        tags = (*tags, OLD_EDITIONS)
+    if is_old(worker):
+        tags = (*tags, OLD_RELEASE)
     if not worker.has_volumes:
         return tags
     return (*tags, _HOME + worker.id, *([_ANY_HOST] if may_host(worker) else []))
@@ -44,9 +46,10 @@ def own_demand(state: State, run: Run, job: Job) -> Demand:
     """Return the job's demand apart from its volumes. A held task needs a worker that can replay it."""
     if job.features & Feature.OBJECT and (home := only_worker(state, run, job)):
         return Demand((*job.demand.requirement, _HOME + home), job.demand.resources)
-    if not needs_old_worker(state, run, job):
+    if not inherits_old_records(state, run, job):
         return job.demand
-    return Demand((*job.demand.requirement, OLD_EDITIONS), job.demand.resources)
+    tag = OLD_RELEASE if suits_old_worker(run, job) else OLD_EDITIONS
+    return Demand((*job.demand.requirement, tag), job.demand.resources)
 
 
 def homes_of(demand: Demand) -> list[WorkerId]:
@@ -99,7 +102,7 @@ class VolumeJobs:
         # A port or a rate limit may keep back one job alone.
         alone = job.seq if job.id in run.services or job.features & Feature.RATED else None
         demand = own_demand(self._state, run, job)
-        kind = (*volumes, demand, flow_of(self._state, run), traits_of(run, job), alone)
+        kind = (*volumes, demand, flow_of(self._state, run), traits_with_records(run, job), alone)
         known = self.waiting.get((run.id, job.id))
         if known is None or known[0] != entry or known[1].kind != kind:
             self.leave(run.id, job.id)

@@ -17,7 +17,7 @@ from titan.sched.planner import Planner
 from titan.sched.pools.autoscale import pool_lacks
 from titan.sched.ready.lane import Lane
 from titan.sched.ready.priority_line import ReadyJob
-from titan.sched.ready.volumes import OLD_EDITIONS, homes_of
+from titan.sched.ready.volumes import OLD_EDITIONS, OLD_RELEASE, homes_of
 from titan.sched.why.explain import shortage
 from titan.sched.why.survey import Sample
 from titan.sched.why.time_limits import about
@@ -46,7 +46,7 @@ def stranded(state: State, planner: Planner) -> Iterator[tuple[ReadyJob, str]]:
     workers = _Workers(planner, or_is=("no_session",))
     for lane in list(islice(planner.queue.lanes.values(), ATTENTION_LANES_MAX)):
         need = lane.need
-        is_held = OLD_EDITIONS in need.requirement  # It is listed as that.
+        is_held = not {OLD_RELEASE, OLD_EDITIONS}.isdisjoint(need.requirement)  # listed as that
         if not (is_held or workers.can_serve(need) or _has_pool(state, need)):
             cause = shortage(need, sample=workers.sample_for(need))
             yield from ((job, cause) for job in planner.queue.samples(lane))

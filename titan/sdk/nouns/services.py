@@ -34,7 +34,7 @@ from titan.api.volumes import ListVolumes, VolumeView
 from titan.common.moments import Moment, check_moments
 from titan.common.polling import Poll
 from titan.common.user_log import warn
-from titan.errors import Conflict, DeployFailed, InvalidSpec, NotFound, Unavailable, UserError
+from titan.errors import Conflict, DeployFailed, NotFound, Unavailable, UserError
 from titan.ids import Digest, JobId, RunId, new_run_id, strip_v1_prefix
 from titan.limits import SERVICE_STABLE_MS
 from titan.sdk.caller import owner
@@ -45,7 +45,6 @@ from titan.sdk.nouns import AsyncNoun
 from titan.sdk.services import Plan, make_plan
 from titan.spec.dates import Parameter
 from titan.spec.durations import Duration, seconds_of
-from titan.spec.sealed import CANNOT_SEAL, MAGIC
 
 if TYPE_CHECKING:
     from titan.pipeline_file.loader import LoadedPipeline
@@ -252,12 +251,7 @@ class AsyncServices(AsyncNoun):
         has_secrets = any(job.secrets for job in loaded.spec.jobs)
         set_ms = await self._client._read(ListSecretTimes(), dict[str, int]) if has_secrets else {}
         private = await asyncio.to_thread(private_contents, loaded)
-        try:
-            contents = await self._client._seal(list(private.values())) if private else ()
-        except InvalidSpec as error:
-            if error.reason != CANNOT_SEAL:
-                raise
-            contents = [MAGIC] * len(private)  # The upload leaves these files out, or is refused.
+        contents = await self._client._seal(list(private.values())) if private else ()
         prints = await asyncio.to_thread(
             fingerprints,
             loaded,

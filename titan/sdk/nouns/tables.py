@@ -60,8 +60,4 @@ class AsyncTables(AsyncNoun):
 
     async def _dependents(self, pipeline: str, dates: tuple[str, ...]) -> builtins.list[Dependent]:
         query = ListDependents(pipeline=pipeline, dates=dates)
-        return await self._client._read(query, list[Dependent]) if await self._exist() else []
-
-    async def _exist(self) -> bool:
-        """During an upgrade, a master may not know these queries."""
-        return await self._client._cluster.has_version(ListTables.since)
+        return await self._client._read(query, list[Dependent])

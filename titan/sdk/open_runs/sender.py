@@ -44,7 +44,6 @@ from titan.sdk.task.call_order import current_order, send_with_history
 from titan.sdk.task.context import identity, is_service, shared_by, task_attempt
 from titan.spec.model import JobSpec
 from titan.spec.tolerance import CALLER
-from titan.spec.version_gates import Since
 
 if TYPE_CHECKING:
     from titan.sdk.cluster import Cluster
@@ -228,7 +227,7 @@ class Sender:
             ]
         specs = _with_futures(specs)
         if self.is_implicit:
-            specs = await self._with_console(specs)
+            specs = _with_console(specs)
         goes_by_run = self._keeps_files and all(it.call and it.call.serializer for it in specs)
         graphs, program = [call.graph for call in batch], "" if goes_by_run else execution()
         specs = list(await sending.prepare(cluster, graphs, specs, program=program))
@@ -290,15 +289,6 @@ class Sender:
         if is_for_caller and shared_by(cluster.attempt).replays:
             command = replace(command, replays=True)
         await send_with_history(cluster, command)
-
-    async def _with_console(self, specs: list[JobSpec]) -> list[JobSpec]:
-        """A mark inside a secret would hide it from the masking of an older worker."""
-        if not (sealed := (own := console.of_process()).sealed()):
-            return specs
-        has_secrets, masked = any(one.secrets for one in specs), sealed
-        if has_secrets and not await self._cluster.has_version(Since.MASKED_STREAMS):
-            masked = replace(own, separates=False).sealed()
-        return [replace(one, console=masked if one.secrets else sealed) for one in specs]
 
     def _spec(self, call: Queued, project: Uploaded) -> JobSpec:
         (spec,) = call.graph.specs()
@@ -399,6 +389,11 @@ def _with_parents(batch: list[Queued]) -> list[Queued]:
         else:
             kept.append(call)
     return kept
+
+
+def _with_console(specs: list[JobSpec]) -> list[JobSpec]:
+    sealed = console.of_process().sealed()
+    return [replace(one, console=sealed) for one in specs] if sealed else specs
 
 
 def _with_futures(specs: list[JobSpec]) -> list[JobSpec]:

@@ -1,7 +1,7 @@
-"""Keeps an attempt from replaying records of edition 1 or 2.
+"""Keeps an attempt from replaying records of an earlier release that it would not find again.
 
-The leader normally holds such a task before it starts. But a leader of 0.6.0 does not, and no leader reads
-the blobs of steps. See "Held tasks" in `titan/fsm/DESIGN.md`.
+The leader holds some such tasks before they start, but it sees neither the blobs of steps nor which steps
+are ambiguous. See "Held tasks" in `titan/fsm/DESIGN.md`.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 
 async def has_old_records(cluster: Cluster, earlier: EarlierCalls, *, run: str, job: str) -> bool:
-    """Tell whether only edition 1 or 2 can replay what the job's attempts have left."""
+    """Tell whether this release cannot replay what the job's attempts have left."""
 
     async def edition_of(name: str) -> int:
         return (await cluster.read(GetJobSpec(run=RunId(run), job=JobId(name)), JobSpec)).edition
@@ -62,9 +62,9 @@ async def hold(cluster: Cluster, earlier: EarlierCalls) -> None:
     """
     attempt = AttemptId(identity().attempt)
     warn("held_task", f"the task is {old_records.CAUSE}; see `titan why`", once=False)
-    # A leader that has been told and still starts the task is of 0.6.0, and would do so again.
-    is_futile = old_records.HELD_ENTRY in earlier.history or HISTORY_FULL in earlier.history
-    note = RecordStep(key="", name="", work="", history={old_records.HELD_ENTRY: b""})
+    # A leader that has been told and still starts the task is of 0.7.0, and would do so again.
+    is_futile = old_records.REFUSED_ENTRY in earlier.history or HISTORY_FULL in earlier.history
+    note = RecordStep(key="", name="", work="", history={old_records.REFUSED_ENTRY: b""})
     suspend = SuspendAttempt(waits=(Wait(),), within_ms=HELD_TASK_RETRY_MS if is_futile else 1)
     with contextlib.suppress(UserError):
         await cluster.write(note, attempt=attempt)

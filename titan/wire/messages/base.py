@@ -108,7 +108,6 @@ class Welcome(Message, frozen=True, kw_only=True, tag="welcome"):
     masters: tuple[MasterInfo, ...] = ()
     address: str = ""  # of the master that answers, as it calls itself
     authorities: tuple[str, ...] = ()  # to people in a safe cluster: digests; the first one signs
-    has_namespaces: bool = False  # always set, because clients of 0.6.0 require it
     namespace: str = ""  # the caller's only namespace, if that is not the default one
     cluster_version: int = 0  # at least that of the floor, to which a leader raises it first
     age: int = 0  # tells restored copies, which keep the cluster's id, apart; 0: never restored

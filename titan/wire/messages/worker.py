@@ -112,9 +112,7 @@ class Heartbeat(Message, frozen=True, kw_only=True, tag="worker.heartbeat"):
     waits: dict[AttemptId, str] = {}  # finished attempts that cannot store their results yet
     usage: dict[AttemptId, tuple[int, int]] = {}  # of services: millicores and MiB
     outages: dict[AttemptId, str] = {}  # attempts that wait for inputs in object storage, and why
-    # Those that are queued or still have processes, also stopped ones. Always set: a leader of 0.6.0
-    # reads a missing list as unknown, and an empty default would be left out.
-    attempts: tuple[AttemptId, ...] | None = None
+    attempts: tuple[AttemptId, ...] = ()  # that are queued or have processes, also stopped ones
     secrets: tuple[HeldSecret, ...] = ()  # of its function processes: see `SecretsChanged`
 
 

@@ -36,7 +36,6 @@ Set for jobs:
   TITAN_RUN_INTERVAL_START: The previous scheduled time, such as `2026-11-30T00:30:00+01:00`.
   TITAN_RUN_DATES: With `merge_dates`, all dates that the run is for, separated by commas.
   TITAN_RUN_INTERVAL_END: The run's own scheduled time.
-  TITAN_EDITION: Always `3`. It makes the previous release of Titan in the job's own environment behave like this one.
   TITAN_JOB_ID: ID of the job.
   TITAN_IS_SERVICE: Is `1` in a service, so that the SDK [replays nothing](services.md#calls-from-a-service) there.
   TITAN_ATTEMPT: ID of the attempt, unique in the cluster.
