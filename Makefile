@@ -126,7 +126,8 @@ test-oldest: $(LIGHT) $(OLDEST)/bin/python
 	$(OLDEST)-venv/bin/python -m compileall -q titan titan_sdk
 	$(BIN)/python -m tests.golden.pythons $(OLDEST)-venv/bin/python
 	TITAN_TEST_CLIENTS=$(abspath $(OLDEST))-venv/bin/python $(PYTEST) -n 0 \
-		tests/cluster/test_python_versions.py tests/cluster/test_steps_across_pythons.py
+		tests/cluster/test_python_versions.py tests/cluster/test_steps_across_pythons.py \
+		tests/replay/test_table.py::test_a_sample_with_another_python_follows_the_rules
 	$(call pytest_in,$(OLDEST)-venv) tests/spec/test_call_*.py tests/sdk/test_arrivals.py tests/sdk/test_functions.py \
 		tests/differential/test_classes.py tests/cluster/test_calls.py tests/smoke/test_commands.py \
 		tests/exec/test_worker.py tests/exec/test_warden.py tests/exec/test_functions.py \

@@ -17,7 +17,17 @@ TESTS: Final = Path(__file__).parent
 # The deepest listed folder decides. Tests in any other folder are quick.
 FOLDERS: Final = {
     "quick": ("exec/core",),
-    "cluster": ("bench", "chaos", "cluster", "contract", "differential", "exec", "sim", "testing"),
+    "cluster": (
+        "bench",
+        "chaos",
+        "cluster",
+        "contract",
+        "differential",
+        "exec",
+        "replay",
+        "sim",
+        "testing",
+    ),
     "extras": ("browser", "examples", "extras", "frameworks"),
     "portable": ("portable",),
     "installed": ("installed",),
