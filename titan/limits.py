@@ -250,7 +250,7 @@ LOCK_WAIT_MS: Final = 30_000  # a place in a queue is kept so long unless it is 
 SIGNAL_BYTES_MAX: Final = 64 * KIB  # larger payloads are files; send their digest
 SIGNALS_PER_MAILBOX_MAX: Final = 1024  # unread ones of one job, or of a run itself
 MAILBOX_BYTES_MAX: Final = 1 * MIB
-MAIL_BYTES_MAX: Final = 64 * MIB  # unread payloads of all runs
+MAIL_BYTES_MAX: Final = 64 * MIB  # unread payloads of all unfinished runs
 KEY_CHANGES_KEPT: Final = 16_384  # on each master, for watchers that come back
 KEY_CHANGES_BYTES_MAX: Final = 32 * MIB  # the same bound in values
 # --- pools ---------------------------------------------------------------------------------
@@ -839,7 +839,7 @@ BLOB_LEASE_MS_MIN: Final = 300_000  # a client may need some minutes between upl
 BLOBS_RECLAIMED_AT_ONCE: Final = (
     256  # a small entry: it may have to fit into the reserve of a full disk
 )
-CHECKPOINT_KEEP_MS: Final = 3_600_000  # after its job has ended, in case it is run again
+CHECKPOINT_KEEP_MS: Final = 3_600_000  # after its job has completed, for `titan exec`
 LOG_INLINE_BYTES_MAX: Final = 4 * KIB  # of a finished log that travels with the result
 LOG_TAIL_BYTES_MAX: Final = 4 * MIB  # such logs in the state, until the leader has packed them
 LOG_TAIL_PACK_BYTES: Final = 512 * KIB  # enough for a pack to pay: thousands of small logs

@@ -99,3 +99,41 @@ async def test_no_filter_reruns_a_trial_over_the_result_of_its_date(shared, tmp_
         assert await answer.json() == {"replayed": 0, "more": False, "left_out": [why]}
     assert [one.run for one in await shared.client.dlq.list() if one.left_out] == [last_id]
     assert table.read_text() == "1\n"
+
+
+TRAIN = """
+from titan.sdk import current
+me = current()
+epoch = me.checkpoint_dir / "epoch"
+first = epoch.read_text() if epoch.exists() else "0"
+epoch.write_text("90")
+me.checkpoint()
+me.client.store.wait("signalled", timeout=60)
+"""
+
+
+async def test_a_fixed_job_keeps_its_checkpoint_and_signal_unless_it_is_warned(shared, tmp_path):
+    async def run(*words):
+        env = {"TITAN_MASTERS": ",".join(shared.addresses)}
+        return Ran(*await titan(*words, env=env, cwd=tmp_path))
+
+    client, pipeline = shared.client, tmp_path / "p.yaml"
+    pipeline.write_text("name: p\njobs: [{id: train, file: train.py, retries: 0}]")
+    (tmp_path / "train.py").write_text(TRAIN + "raise SystemExit(1)")
+    runs = [await client.runs.submit_yaml(pipeline) for _ in range(3)]
+    for each in runs:
+        await client.runs.signal(each.id, "paid", 7)
+    await client.store.set("signalled", "yes")
+    assert [await each.wait(60) for each in runs] == ["FAILED"] * 3
+
+    fixed = "me.set_output([first, me.wait_signal('paid', timeout=60).payload])"
+    (tmp_path / "train.py").write_text(TRAIN + fixed)
+    kept = await run("rerun", runs[0].id, "--code", ".")
+    assert await runs[0].wait(60) == "COMPLETED"
+    assert (await runs[0].get_output("train"), "warning" in kept.err) == (["90", 7], False)
+
+    pipeline.write_text("name: p\njobs: [{id: train, file: train.py, retries: 0, args: [fast]}]")
+    for each, options in (runs[1], ["--start-over"]), (runs[2], ["--code", "."]):
+        lost = await run("rerun", each.id, *options)
+        assert "warning: discarding 1 checkpoint and 1 unread signal" in lost.err
+        await client.runs.cancel(each.id)

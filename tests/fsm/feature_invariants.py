@@ -107,7 +107,12 @@ def _validate_checkpoints(state: State, counted: Counted) -> None:
             name = f"the checkpoint of {run}/{job_id}"
             job = state.job(run, job_id)
             assert job is not None, f"{name}: no such job"
-            assert job.state.is_over == bool(checkpoint.expires_ms), f"{name}: {checkpoint}"
+            if (
+                job.state.is_over and job.state != "COMPLETED"
+            ):  # It may have ended before an upgrade.
+                assert checkpoint.expires_ms or state.version >= Since.KEPT_PROGRESS, name
+            else:
+                assert job.state.is_over == bool(checkpoint.expires_ms), f"{name}: {checkpoint}"
             due_ms = counted.get((timers.CHECKPOINT, (run, job_id)), 0)
             assert due_ms == checkpoint.expires_ms, f"{name} expires at {due_ms}"
             unknown = blob_refs.first_unknown(state, checkpoint.manifest)
@@ -259,12 +264,14 @@ def validate_locks(state: State, counted: dict[tuple[str, tuple[str, ...]], int]
 
 
 def validate_mail(state: State) -> None:
-    """Raise `AssertionError` unless mailboxes are bounded, in order, and of runs that live."""
+    """Raise `AssertionError` unless mailboxes are bounded, in order, and of runs that may need them."""
     size = 0
     seqs: list[int] = []
     for run, boxes in state.mail.items():
         assert run in state.runs, f"there is mail for {run}, which does not exist"
-        assert not state.runs[run].ended_ms, f"there is mail for {run}, which has ended"
+        has_ended = bool(state.runs[run].ended_ms)
+        if has_ended:
+            assert state.version >= Since.KEPT_PROGRESS, f"there is mail for {run}, which has ended"
         assert boxes, f"run {run} has no mailbox but an entry"
         for job, box in boxes.items():
             assert not job or job in state.runs[run].jobs, f"there is mail for {run}/{job}"
@@ -272,7 +279,7 @@ def validate_mail(state: State) -> None:
             order = [signal.seq for signal in box]
             assert order == sorted(order), f"mail of {run}/{job} is out of order: {order}"
             seqs += order
-            size += sum(len(signal.payload) for signal in box)
+            size += 0 if has_ended else sum(len(signal.payload) for signal in box)
     assert len(dict.fromkeys(seqs)) == len(seqs), "two signals share a number"
     assert max(seqs, default=0) < state.next_signal, "next_signal was drawn already"
     assert state.mail_bytes == size, f"{size} bytes of mail, not {state.mail_bytes}"

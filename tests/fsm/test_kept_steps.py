@@ -55,7 +55,6 @@ def next_attempt(machine):
         ((RerunFailed(),), (0, 0, 1)),
         ((RerunFailed(), UseCode(bundle=NEW)), (0, 0, 1)),
         ((Rerun(job="a"), ChangeEdit(job="a", set=Fields(priority=3))), (0, 0, 1)),
-        ((Rerun(job="a"), ChangeEdit(job="a", set=Fields(env={"A": "1"}))), (0, 0, 1)),
     ],
 )
 def test_the_count_of_an_edit_is_what_the_next_attempt_finds(machine, attempt, edits, counts):
@@ -68,7 +67,8 @@ def test_the_count_of_an_edit_is_what_the_next_attempt_finds(machine, attempt, e
 def test_a_retry_and_an_edit_of_a_suspended_task_are_counted(machine, attempt):
     machine.do(SUSPEND, attempt=attempt)
     edit = ChangeEdit(job="a", set=Fields(env={"A": "1"}))
-    assert read(machine.state, CountSteps(run=RUN, edits=(edit,))) == (0, 0, 1)
+    with pytest.raises(Conflict, match=r"job 'a'.*--start-over.*--keep-steps"):
+        read(machine.state, CountSteps(run=RUN, edits=(edit,)))
     assert read(machine.state, CountSteps(run=RUN, retry="first")) == (2, 0, 0)
 
 

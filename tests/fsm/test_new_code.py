@@ -75,16 +75,16 @@ def test_failed_and_later_jobs_get_the_code_and_each_attempt_records_its_own(mac
 
 @pytest.mark.parametrize("has_steps", [False, True])
 @pytest.mark.parametrize("bundle", [OLD, NEW])
-def test_a_checkpoint_survives_new_code_only_with_steps(machine, bundle, has_steps):
+def test_a_checkpoint_survives_new_code(machine, bundle, has_steps):
     run = machine.submit([job("a", retries=0)], bundle=OLD)
     save_progress(machine, first := start(machine, run, "a"), has_steps=has_steps)
     fail(machine, first)
     recode(machine, run, bundle=bundle)
-    assert (start(machine, run, "a").checkpoint is not None) is (has_steps or bundle == OLD)
+    assert start(machine, run, "a").checkpoint is not None
     assert ("a" in machine.state.steps.get(run, {})) is has_steps
 
 
-def test_a_job_in_progress_keeps_its_code_and_checkpoint_until_it_is_rerun(machine):
+def test_a_job_in_progress_keeps_its_code_until_it_is_rerun(machine):
     run = machine.submit([job("long", retries=0), job("bad", retries=0)], bundle=OLD)
     first = start(machine, run, "long")
     fail(machine, start(machine, run, "bad"))
@@ -97,7 +97,7 @@ def test_a_job_in_progress_keeps_its_code_and_checkpoint_until_it_is_rerun(machi
     fail(machine, second)
     change(machine, run, RerunFailed())
     third = start(machine, run, "long")
-    assert (third.bundle, third.checkpoint) == (NEW, None)
+    assert (third.bundle, third.checkpoint) == (NEW, second.checkpoint)
 
 
 def test_an_attempt_that_never_started_does_not_hold_the_old_code(machine):

@@ -107,7 +107,7 @@ def test_nobody_is_told_what_nobody_can_read(mail: Mail) -> None:
     mail.send("unread", to="a")
     mail.do(CancelRun(run=mail.its_run))
     assert refused() == "run_over"
-    assert mail.state.mail == {}
+    assert list(mail.state.mail[mail.its_run]) == ["a"]  # for a rerun
     assert mail.state.mail_bytes == 0
 
 

@@ -372,7 +372,6 @@ def test_one_limit_of_the_cluster_is_lifted(limit: str) -> None:
 
 
 async def test_a_longer_age_of_files_keeps_runs_in_memory_as_long(archive: Archive) -> None:
-    """Their checkpoints, which are not archived, last for as long as the operator has said."""
     archive.do(SetRetention(keep_ms=90 * DAY_MS, history_ms=400 * DAY_MS))
     runs = finished(archive, 2)
     for days, in_memory in ((89, runs), (3, [])):

@@ -73,14 +73,16 @@ class Worker:
             self.resumable.add(attempt.id)
 
     def saved(self, attempt, order):
-        """Steps that are kept despite other inputs have to be checked, so no result is taken from them."""
+        """What is kept despite other code has to be checked, so no result is taken from it."""
         state = self.machine.state
         inputs = state.runs[attempt.run].inputs
         progress = inputs and inputs.progress.get(attempt.job)
         if progress and progress.checks_replay:
             return []
         steps = read(state, GetStepValues(run=attempt.run, job=attempt.job))
-        return [*self.files_of(order.checkpoint).values(), *(json.loads(s.value) for s in steps)]
+        files = self.files_of(order.checkpoint)
+        states = [files["state"]] if files and files["code"] == order.bundle else []
+        return [*states, *(json.loads(s.value) for s in steps)]
 
     def _project_file(self, order, path):
         """New code may lack the file of an item that was listed before."""
@@ -121,7 +123,8 @@ class Worker:
         }
 
     def checkpoint(self, attempt):
-        manifest = self.manifest({"state": self.results[attempt.id]})
+        code = run_message(self.machine.state, attempt, epoch=1).bundle
+        manifest = self.manifest({"state": self.results[attempt.id], "code": code})
         self.machine.apply(PublishCheckpoint(attempt=attempt.id, manifest=manifest, taken_ms=1))
 
     def step(self, attempt):

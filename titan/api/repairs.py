@@ -6,7 +6,7 @@ namespaces and the audit log see every run by itself, and one refusal stops no o
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, ClassVar, Final, Literal, NamedTuple, get_args
 
 import msgspec
@@ -17,6 +17,7 @@ from titan.api.mutations import UseCode
 from titan.api.origins import parameter_words
 from titan.api.rules import RUN, Audit, Can, Rules, counted
 from titan.api.schedules import StopBackfill
+from titan.api.steps import StepCounts
 from titan.api.tables import Dependent
 from titan.errors import AccessDenied, UserError
 from titan.ids import JobId, RunId
@@ -105,11 +106,12 @@ class Repair(
     and for `cancel` active ones; with no filter but `pipeline`, `dates` and `since_ms`, that also stops
     backfills. `jobs` and `items` default to the failed jobs. `latest` reruns with the
     saved pipeline's latest version, including completed jobs whose definition or code it changes;
-    `keep_completed` keeps those with an unchanged definition, and the calls and steps of failed and
-    suspended tasks. A run with recorded steps keeps all that by default, and `keep_steps` also keeps the
-    checkpoints of jobs without steps. A task whose code does not replay stops: `old_code` takes it back to
-    the code that recorded its steps, and `start_over` discards them. With `clean_up`, cancelled tasks that
-    wait run their compensations.
+    `keep_completed` keeps those with an unchanged definition, and makes failed tasks replay their calls.
+    Unfinished jobs keep their steps, checkpoints and unread signals, and a run that has any keeps its
+    completed jobs by default. `keep_steps` keeps them even if the job has another command, arguments or
+    variables. A task whose code does not replay stops: `old_code` takes it back to
+    the code that recorded its steps, and `start_over` discards all that it has. With `clean_up`,
+    cancelled tasks that wait run their compensations.
 
     `task`, `calls` (a count of `TaskView`) and `failure` (a group's ID) select only detached calls. `code`
     is the ID of a call whose project goes to the failed and queued calls of its task. `batch`
@@ -167,7 +169,7 @@ class RunRepair(msgspec.Struct, frozen=True, kw_only=True):
     `jobs` get the action, `following` run again after them, and `kept` keep the results of older code.
     `repeated_calls` counts the completed calls of tasks that start over, and `kept_calls` those
     in `kept` whose task runs again. `repeated_steps` counts the recorded steps that run again,
-    and `kept_steps` the others.
+    and `kept_steps` the others. Checkpoints and unread signals are counted likewise.
     `new_run` replaces a run that cannot take the version, for the reason in `why`. If `refused` has a
     code, nothing was changed, and `why` says why. `parameters` has those that differ from the usual ones.
     """
@@ -200,6 +202,10 @@ class RunRepair(msgspec.Struct, frozen=True, kw_only=True):
     kept_steps: int = 0
     only_moves: bool = False  # its waiting `jobs` take other code, and nothing is rerun
     skips_clean_up: bool = False  # it cancels a suspended task without `clean_up`
+    discarded_checkpoints: int = 0
+    kept_checkpoints: int = 0
+    discarded_signals: int = 0
+    kept_signals: int = 0
 
 
 class BackfillStop(msgspec.Struct, frozen=True, kw_only=True):
@@ -352,8 +358,7 @@ def repair_words(one: RunRepair, action: Action, *, dry_run: bool = False) -> st
         one.newer_success
         and f"; warning: run {one.newer_success} has succeeded for a newer event, and this may overwrite it"
     )
-    steps = counted(one.repeated_steps, "recorded step")
-    repeats = f"; repeating {steps}" if one.repeated_steps else ""
+    repeats = f"; {losses}" if (losses := loss_words([one])) else ""
     if one.new_run:
         verb = "would be" if dry_run else "is"
         text = f"{verb} replaced by run {one.new_run} of version {one.version}, because {one.why}"
@@ -370,11 +375,26 @@ def repair_words(one: RunRepair, action: Action, *, dry_run: bool = False) -> st
         text += f"; version {one.version}"
     if one.kept_count:
         text += f"; keeping the older results of {_some(one.kept, one.kept_count)}"
-    if one.kept_steps:
-        text += f"; keeping {counted(one.kept_steps, 'recorded step')}"
+    if kept := _progress_words(one.kept_steps, one.kept_checkpoints, one.kept_signals):
+        text += f"; keeping {kept}"
     if one.skips_clean_up:
         text += "; a suspended task runs no compensations without --clean-up"
     return text + repeats + newer
+
+
+def loss_words(plans: Sequence[RunRepair | StepCounts]) -> str:
+    """What these changes repeat and discard in all, or "" if they keep everything."""
+    steps = _progress_words(sum(one.repeated_steps for one in plans), 0, 0)
+    checkpoints = sum(one.discarded_checkpoints for one in plans)
+    others = _progress_words(0, checkpoints, sum(one.discarded_signals for one in plans))
+    return "; ".join(
+        filter(None, (steps and f"repeating {steps}", others and f"discarding {others}"))
+    )
+
+
+def _progress_words(steps: int, checkpoints: int, signals: int) -> str:
+    counts = {"recorded step": steps, "checkpoint": checkpoints, "unread signal": signals}
+    return " and ".join(counted(count, noun) for noun, count in counts.items() if count)
 
 
 def _some(names: list[JobId], count: int) -> str:

@@ -103,21 +103,26 @@ class GetStepValues(Query, frozen=True, kw_only=True, tag="job.step_values"):
 
 
 class CountSteps(Query, frozen=True, kw_only=True, tag="run.count_steps"):
-    """What these edits, or `RetryJob` of the job `retry`, would do to recorded steps → StepCounts."""
+    """What these edits, or `RetryJob` of the job `retry`, would do to progress → StepCounts."""
 
     permission = Can.VIEW
     since: ClassVar[int] = 11
     run: RunId
     edits: tuple[AnyEdit, ...] = ()
     retry: JobId = JobId("")
+    in_full: bool = False  # without it, the answer has only the three numbers of older clients
 
 
 class StepCounts(NamedTuple):
-    """The recorded steps of the jobs that a change affects."""
+    """The recorded steps, checkpoints and unread signals of the jobs that a change affects."""
 
     repeated_steps: int = 0
     keepable_steps: int = 0  # always 0; masters of 0.7.0 answer with three numbers
     kept_steps: int = 0
+    discarded_checkpoints: int = 0
+    kept_checkpoints: int = 0
+    discarded_signals: int = 0
+    kept_signals: int = 0
 
 
 class StepView(msgspec.Struct, frozen=True, kw_only=True):

@@ -21,11 +21,11 @@ from titan.api.repairs import (
     Repair,
     RepairPlan,
     RepairView,
+    loss_words,
     repair_words,
     run_title,
     stop_words,
 )
-from titan.api.rules import counted
 from titan.api.runs import RunView
 from titan.api.steps import CountSteps, StepCounts
 from titan.common.moments import timestamp_ms_of
@@ -115,9 +115,9 @@ class ChangeTools(Tools):
         edits = RunEdits()
         said = [f"run {run}, revision {view.revision}:"]
         said += [await self._plan(edits, change, view, jobs) for change in changes]
-        query = CountSteps(run=view.id, edits=tuple(edits.edits))
-        if repeated := (await self.client._read(query, StepCounts)).repeated_steps:
-            said.append(f"{counted(repeated, 'recorded step')} will run again")
+        query = CountSteps(run=view.id, edits=tuple(edits.edits), in_full=True)
+        if losses := loss_words([await self.client._read(query, StepCounts)]):
+            said.append(f"this means {losses}")
         said.append("No changes have been applied yet.")
         name = self._plans.keep(Plan(run, view.revision, edits, cancels))
         return "\n".join(said) + f" To apply them: apply_change(plan={name!r})"
@@ -153,9 +153,10 @@ class ChangeTools(Tools):
         (FIRST..LAST), since (such as 2d) and labels (KEY=VALUE). The action applies to their failed
         jobs, or to jobs and items; succeed marks them as succeeded. latest reruns with the saved
         pipeline's latest version, and also reruns completed jobs whose code has changed unless you
-        set keep_completed. That also keeps the completed calls of a failed task. A run with recorded
-        steps keeps those and its completed work, like keep_steps, and suspended tasks take the latest
-        version. old_code takes them back; start_over discards the steps, so that their effects repeat.
+        set keep_completed. That also keeps the completed calls of a failed task. A run with steps,
+        checkpoints or unread signals keeps those and its completed jobs, and suspended tasks take the
+        latest version. old_code takes them back. keep_steps keeps progress even under other arguments;
+        start_over discards it, so that the effects of steps repeat.
         With clean_up, cancelled suspended tasks run their compensations.
 
         task selects detached calls, which calls (such as waiting) and failure (a group's ID) narrow.

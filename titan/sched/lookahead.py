@@ -16,6 +16,7 @@ from titan.api.jobs import AssignAttempt, FinishAttempt
 from titan.api.runs import AddJobs, SubmitRun
 from titan.api.states import JobState, RunState
 from titan.fsm.blockers.find import blockers
+from titan.fsm.graph import marks
 from titan.fsm.rules.admission import demand_of
 from titan.fsm.rules.pauses import may_be_paused
 from titan.fsm.rules.retry_policy import asks_first, may_be_timed
@@ -133,7 +134,11 @@ def _takes_result(run: Run, child: Job, job: Job, command: FinishAttempt) -> boo
 
 def _will_be_ready(state: State, run: Run, child: Job) -> bool:
     """Whether nothing but one parent, which ends well, keeps the job from being assigned."""
-    if child.state is not JobState.PENDING or child.waiting_for != 1:
+    if (
+        child.state is not JobState.PENDING
+        or child.waiting_for != 1
+        or child.id in marks.skipped(run)
+    ):
         return False
     # Before version 7, a job could get these features without having their fields.
     if asks_first(child) or may_be_timed(child) or child.features & Feature.OBJECT:

@@ -252,10 +252,10 @@ class Since:
     SCOPED_ROLES: Final = 12  # a role that cannot have scopes is refused with a code of its own
     ENDED_RUNS: Final = 12  # workers hear when a run whose calls they made has ended
 
-    ONE_REPLAY_RULE: Final = (
-        13  # a task that replays does so until it completes or is told otherwise
-    )
     STEP_KEYS: Final = 13  # workers find the records of a task whose history has `PLAIN_KEYS`
+    ONE_REPLAY_RULE: Final = 13  # a task that has replayed does so in every later attempt
+    KEPT_PROGRESS: Final = 13  # checkpoints and unread signals last as long as steps do
+    LASTING_SKIPS: Final = 13  # a job that was skipped or removed stays so until it is named
 
 
 # The cluster versions that changed what a declaration means, such as the quoting of expressions.

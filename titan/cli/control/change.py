@@ -8,7 +8,9 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from titan.api.steps import CountSteps
 from titan.cli import ask, output
+from titan.cli.display.losses import warn_of_change
 from titan.cli.monitor.graph import say_revision
 from titan.cli.monitor.jobs import jobs
 from titan.cli.options import Decorator, all_of, client_options, warn_of_custom
@@ -23,6 +25,7 @@ from titan.cli.targets import (
 )
 from titan.cli.units import Duration
 from titan.errors import UserError
+from titan.ids import RunId
 from titan.sdk.names import Pick, Target
 from titan.spec.durations import in_words
 from titan.spec.values import is_expression
@@ -48,11 +51,9 @@ def _mutate(
 
     async def work(client: AsyncClient) -> tuple[str, str, int]:
         run, job = await find(client, target)
-        return (
-            run,
-            job,
-            await client.runs.mutate(run, edit(job), if_revision=if_revision, reason=note),
-        )
+        edits = edit(job)
+        await warn_of_change(client, CountSteps(run=RunId(run), edits=tuple(edits.edits)))
+        return run, job, await client.runs.mutate(run, edits, if_revision=if_revision, reason=note)
 
     run, job, revision = ask.run(about(target, work))
     say_revision(run, revision, f"job {job} {change}")

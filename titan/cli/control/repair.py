@@ -12,10 +12,19 @@ import click
 
 from titan.api.printed import as_answered
 from titan.api.repair_batches import RepairProgress, count_words
-from titan.api.repairs import ACTIONS, RepairView, RunRepair, repair_words, run_title, stop_words
+from titan.api.repairs import (
+    ACTIONS,
+    RepairView,
+    RunRepair,
+    loss_words,
+    repair_words,
+    run_title,
+    stop_words,
+)
 from titan.api.tasks import PHASES
 from titan.cli import ask, output
 from titan.cli.confirmation import confirm, yes_option
+from titan.cli.display.losses import warn_of_losses
 from titan.cli.display.pauses import say_if_paused
 from titan.cli.moments import moment
 from titan.cli.options import client_options, reason_option
@@ -30,13 +39,14 @@ _PROGRESS_S: Final = 2.0
 keep_steps_option = click.option(
     "--keep-steps",
     is_flag=True,
-    help="Keep steps, checkpoints and completed work despite new code. The default for a run with "
-    "recorded steps.",
+    help="Keep steps, checkpoints and completed work even if a job has another command, arguments "
+    "or variables.",
 )
 start_over_option = click.option(
     "--start-over",
     is_flag=True,
-    help="Discard the steps, calls and checkpoints of the jobs, so that their effects happen again.",
+    help="Discard the steps, calls, checkpoints and unread signals of the jobs, so that their "
+    "effects happen again.",
 )
 old_code_option = click.option(
     "--old-code", is_flag=True, help="Take tasks back to the code that recorded their steps."
@@ -98,7 +108,8 @@ def repair(
 
     With --latest, completed jobs also run again if their definition or the project's code has
     changed. If jobs or dependencies have changed, a new run replaces the old one. A failed run
-    with recorded steps keeps them and its completed jobs, unless you pass --start-over.
+    with steps, checkpoints or unread signals keeps them and its completed jobs, unless you pass
+    --start-over.
 
     Cancelling by --pipeline, --dates or --since alone also stops backfills from starting those dates.
 
@@ -119,7 +130,7 @@ def repair(
         tally = _Tally(keeps_runs=wait)
         found = await client.runs.repair(
             runs or None,
-            before_change=lambda plan: confirm_old_events(plan.runs, yes=yes),
+            before_change=lambda plan: announce(plan.runs, yes=yes),
             on_progress=tally.add,
             **asked,
         )
@@ -132,9 +143,8 @@ def repair(
             is_brief=is_brief,
             unlisted=tally.runs[len(found.runs) :],
         )
-        if is_brief and found.dry_run and tally.repeated_steps:
-            steps = output.counted(tally.repeated_steps, "recorded step")
-            output.say(f"in all, {steps} would run again", err=True)
+        if is_brief and found.dry_run and tally.losing:
+            output.say(f"in all, this means {loss_words(tally.losing)}", err=True)
         if is_brief or given["code"]:
             return code
         is_default = found.action == "rerun" and not (runs or given["state"] or given["table"])
@@ -158,13 +168,13 @@ class _Tally:
         self._keeps_runs, self._shown_s = keeps_runs, time.monotonic()
         self.has_batches = False
         self.runs: list[str] = []
-        self.repeated_steps = 0
+        self.losing: list[RunRepair] = []
 
     def add(self, progress: RepairProgress) -> None:
         part, done, total = progress
         self.has_batches |= bool(part.batches)
         self.runs += [run.new_run or run.run for run in part.runs if self._keeps_runs]
-        self.repeated_steps += sum(run.repeated_steps for run in part.runs)
+        self.losing += [run for run in part.runs if loss_words([run])]
         is_due = time.monotonic() >= self._shown_s + _PROGRESS_S
         if part.batches or (0 < done < total and is_due):
             self._shown_s = time.monotonic()
@@ -174,8 +184,9 @@ class _Tally:
             output.say(f"{total} runs selected so far", err=True)
 
 
-def confirm_old_events(planned: list[RunRepair], *, yes: bool) -> None:
-    """Name the newer successes that a repair may overwrite, and ask where the cluster requires it."""
+def announce(planned: list[RunRepair], *, yes: bool) -> None:
+    """Say what a repair discards or may overwrite, and ask where the cluster requires it."""
+    warn_of_losses(planned)
     for run in planned:
         if run.newer_success:
             output.say(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -13,7 +14,7 @@ import click
 from titan.cli import ask, output
 from titan.cli.confirmation import yes_option
 from titan.cli.control.repair import (
-    confirm_old_events,
+    announce,
     keep_steps_option,
     old_code_option,
     report,
@@ -77,8 +78,8 @@ def rerun(
     failed, reruns the cancelled jobs.
 
     They use the code that the run has, unless you pass --code or --latest. With --code, completed
-    jobs keep their results. An unfinished job keeps its recorded steps, and stops if its new code
-    does not replay them. Other jobs lose the checkpoints of other code.
+    jobs keep their results. An unfinished job keeps its steps, checkpoint and unread signals, and
+    stops if its new code does not replay the steps.
 
     \b
     Examples:
@@ -112,21 +113,19 @@ def rerun(
     async def start(client: AsyncClient) -> int:
         from titan.sdk.mutations import started_again
 
+        repair = partial(
+            client.runs.repair, run, jobs=job, keep_steps=keep_steps, start_over=start_over
+        )
         try:
-            plan = await client.runs.repair(run, jobs=job, latest=latest, dry_run=True)
+            plan = await repair(latest=latest, dry_run=True)
+            if code and any(one.kept_checkpoints or one.kept_signals for one in plan.runs):
+                plan = await repair(code=code, dry_run=True)  # It may give a job other arguments.
         except (AccessDenied, UserError):
             pass  # the rerun itself reports a refusal
         else:
-            confirm_old_events(plan.runs, yes=yes)
+            announce(plan.runs, yes=yes)
         if latest:
-            found = await client.runs.repair(
-                run,
-                jobs=job,
-                latest=True,
-                keep_steps=keep_steps,
-                start_over=start_over,
-                reason=reason,
-            )
+            found = await repair(latest=True, reason=reason)
             return await report(client, found, wait=follow, is_latest=True)
         before = await client.list_jobs(run)
         revision, names = await client._rerun(

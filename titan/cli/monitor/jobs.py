@@ -18,10 +18,11 @@ from titan.api.runs import RunView
 from titan.api.services import ListServices, ServiceView
 from titan.api.shown import shown_amount, shown_name
 from titan.api.states import SUSPENDED, AttemptRecord
-from titan.api.steps import StepView
+from titan.api.steps import CountSteps, StepView
 from titan.cli import ask, output, verbs
 from titan.cli.display.attention import print_attention
 from titan.cli.display.job_table import JOB_COLUMNS, job_row, print_folded, print_jobs
+from titan.cli.display.losses import warn_of_change
 from titan.cli.display.ranks import print_ranks
 from titan.cli.display.steps import attempt_numbers, say_steps
 from titan.cli.groups import Group
@@ -39,7 +40,7 @@ from titan.cli.targets import (
 )
 from titan.common.concurrently import together
 from titan.errors import NotLeader, Unavailable, UserError
-from titan.ids import RunId
+from titan.ids import JobId, RunId
 from titan.sdk.names import Pick, Target, active_runs_named
 from titan.sdk.transport import omissions
 from titan.spec.byte_sizes import format_mib
@@ -509,6 +510,7 @@ def retry(*, run: str, job: str, reason: str) -> None:
 
     async def work(client: AsyncClient) -> Target:
         found = await find(client, target)
+        await warn_of_change(client, CountSteps(run=RunId(found.run), retry=JobId(found.job)))
         await client.jobs.retry(found.job, run=found.run, reason=reason)
         return found
 

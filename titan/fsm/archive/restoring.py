@@ -24,6 +24,7 @@ from titan.fsm.state import lookups
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.records import RunBudget
 from titan.fsm.state.watched import read_only
+from titan.fsm.tasks import signals
 from titan.ids import RunId
 from titan.spec.budgets import BudgetSpec
 from titan.spec.namespaces import qualified
@@ -166,6 +167,11 @@ def _take(state: State, rows: Rows) -> None:
         state.artifacts[run.id] = rows.artifacts
     if rows.steps:
         state.steps[run.id] = rows.steps
+    if rows.checkpoints:
+        state.checkpoints[run.id] = rows.checkpoints
+    if rows.mail:
+        state.mail[run.id] = rows.mail
+        state.mail_bytes += signals.bytes_of(state, run.id)
     if rows.revisions is not None:
         state.histories[run.id] = rows.revisions
         state.history_bytes += rows.revisions.size

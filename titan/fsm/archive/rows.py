@@ -15,16 +15,24 @@ from msgspec.structs import replace
 
 from titan.api.states import JobState
 from titan.fsm.archive.segments import files_of, logs_of
+from titan.fsm.files import checkpoints
 from titan.fsm.state import lookups
 from titan.fsm.state.model import TABLES, Job, Run, State
-from titan.fsm.state.records import JobSteps, LogPack, RevisionHistory, TailLog
+from titan.fsm.state.records import (
+    Checkpoint,
+    JobSteps,
+    LogPack,
+    Mailboxes,
+    RevisionHistory,
+    TailLog,
+)
 from titan.fsm.state.tables import BY_RUN, DERIVED
 from titan.ids import AttemptId, Digest, JobId, RunId
 from titan.spec.manifest import Manifest
 
 _ROWS_PER_RECORD: Final = 256
-_ARCHIVED: Final = ("runs", "artifacts", "steps", "histories")
-_DROPPED: Final = ("mail", "unsettled", "over", "kin", "held_results", "checkpoints")
+_ARCHIVED: Final = ("runs", "artifacts", "steps", "histories", "checkpoints", "mail")
+_DROPPED: Final = ("unsettled", "over", "kin", "held_results")
 assert {*_ARCHIVED, *_DROPPED} == {
     name for name, one in TABLES.items() if one.visibility == BY_RUN and one.section != DERIVED
 }, "a table by run is archived here, or means nothing once its run has finished"
@@ -34,6 +42,8 @@ _DECODERS: Final[dict[str, msgspec.msgpack.Decoder[Any]]] = {
     "jobs": msgspec.msgpack.Decoder(list[Job]),
     "artifacts": msgspec.msgpack.Decoder(dict[JobId, Manifest]),
     "steps": msgspec.msgpack.Decoder(dict[JobId, JobSteps]),
+    "checkpoints": msgspec.msgpack.Decoder(dict[JobId, Checkpoint]),
+    "mail": msgspec.msgpack.Decoder(Mailboxes),
     "revisions": msgspec.msgpack.Decoder(RevisionHistory),
     "logs": msgspec.msgpack.Decoder(dict[AttemptId, TailLog]),
     "packs": msgspec.msgpack.Decoder(list[LogPack]),
@@ -54,6 +64,8 @@ class Rows(msgspec.Struct):
     run: Run
     artifacts: dict[JobId, Manifest] = {}
     steps: dict[JobId, JobSteps] = {}
+    checkpoints: dict[JobId, Checkpoint] = {}
+    mail: Mailboxes = {}
     revisions: RevisionHistory | None = None
     logs: dict[AttemptId, TailLog] = {}
     packs: list[LogPack] = []
@@ -72,6 +84,8 @@ def records_of(state: State, run: Run, *, logs: Mapping[AttemptId, TailLog]) -> 
     tables: dict[str, Mapping[Any, Any]] = {
         "artifacts": state.artifacts.get(run.id, {}),
         "steps": state.steps.get(run.id, {}),
+        "checkpoints": checkpoints.lasting(state, run.id),
+        "mail": state.mail.get(run.id, {}),
         "logs": logs,
     }
     for section, table in tables.items():
@@ -140,7 +154,7 @@ def state_with(state: State, archived: Sequence[Rows]) -> State:
     }
     for rows in archived:
         run, first = rows.run, state.next_log_pack + len(tables["log_packs"])
-        own = (run, rows.artifacts, rows.steps, rows.revisions)
+        own = (run, rows.artifacts, rows.steps, rows.revisions, rows.checkpoints, rows.mail)
         for name, row in zip(_ARCHIVED, own, strict=True):
             if row:
                 tables[name][run.id] = row

@@ -23,7 +23,7 @@ from titan.api.history import (
     Segment,
     SegmentFiles,
 )
-from titan.fsm.files import blob_refs, log_packs
+from titan.fsm.files import blob_refs, checkpoints, log_packs
 from titan.fsm.inputs import cached_results
 from titan.fsm.jobs import cuts, retention
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
@@ -87,10 +87,12 @@ def group_of(root: Run) -> str:
 
 
 def files_of(state: State, run: Run) -> Iterator[Digest]:
-    """Return the blobs that the run's record names, except its logs. Checkpoints are not archived."""
+    """Return the blobs that the run's record names, except its logs."""
     yield from blob_refs.of_run(run)
     for manifest in state.artifacts.get(run.id, {}).values():
         yield from manifest.digests
+    for checkpoint in checkpoints.lasting(state, run.id).values():
+        yield from checkpoint.digests
     for steps in state.steps.get(run.id, {}).values():
         yield from (step.blob for step in steps.made.values() if step.blob)
 

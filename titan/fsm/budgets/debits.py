@@ -247,6 +247,15 @@ def debit(state: State, run: Run, new: Iterable[Job]) -> None:
         look_soon(state, run, now_ms=state.now_ms)
 
 
+def refund(state: State, run: Run, job: Job) -> None:
+    """A job that has ended leaves its run."""
+    if job.unpaid:
+        run.unbilled -= 1
+        return
+    for budget in covering(state, run):
+        budget.spent.jobs -= 1
+
+
 def look_soon(state: State, run: Run, *, now_ms: int) -> None:
     """Let `payments.pay` look at the run in an entry of its own."""
     if not run.pay_due_ms:

@@ -7,6 +7,7 @@ because the SDK publishes changed files before it takes the next signal or sends
 from __future__ import annotations
 
 from titan.api.files import PublishCheckpoint
+from titan.api.states import JobState
 from titan.api.steps import POSITION_ENTRY
 from titan.fsm.files import blob_refs
 from titan.fsm.graph import propagation
@@ -105,13 +106,20 @@ def _publish_for_rank(turn: Turn, attempt: Attempt, cmd: PublishCheckpoint) -> b
     return True
 
 
-def job_is_over(turn: Turn, run: Run, job: Job) -> None:
-    """The job has ended: its checkpoint is kept a while, in case it is run again."""
+def job_is_over(turn: Turn, run: Run, job: Job, *, to: JobState) -> None:
+    """Let the checkpoint of a completed job expire. Other jobs keep theirs for a rerun."""
     state = turn.state
     checkpoint = state.checkpoints.get(run.id, {}).get(job.id)
-    if checkpoint is not None:
+    is_needed = to is not JobState.COMPLETED and state.version >= Since.KEPT_PROGRESS
+    if checkpoint is not None and not is_needed:
         checkpoint.expires_ms = turn.at.now_ms + CHECKPOINT_KEEP_MS
         timers.set_timer(state, timers.CHECKPOINT, run.id, job.id, due_ms=checkpoint.expires_ms)
+
+
+def lasting(state: State, run: RunId) -> dict[JobId, Checkpoint]:
+    """Return the checkpoints that last as long as the run's files."""
+    of_run = state.checkpoints.get(run, {})
+    return {job: checkpoint for job, checkpoint in of_run.items() if not checkpoint.expires_ms}
 
 
 def job_runs_again(state: State, run: Run, job: Job) -> None:

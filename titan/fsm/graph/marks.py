@@ -1,11 +1,14 @@
 """Marks: a person has skipped a job that did not complete, or marked it as succeeded. Owns `Run.marks`.
 
 A mark lasts until the job is reopened. `titan/fsm/mutations/marking.py` decides who may get one.
+
+A skip or a removal lasts until somebody names the job, so `RunInputs.skipped` keeps it too. A rerun may
+still reopen the job, so that its descendants wait for its ancestors. It is then skipped again in its turn.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import Final
 
 from msgspec.structs import replace
@@ -13,6 +16,7 @@ from msgspec.structs import replace
 from titan.api.states import JobState, Mark
 from titan.fsm.graph.subrun_links import subrun_of
 from titan.fsm.rules.retry_policy import decode_spec
+from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.watched import read_only
 from titan.ids import JobId
@@ -20,6 +24,7 @@ from titan.spec.manifest import Manifest
 
 SKIP: Final = "skip"
 SUCCEED: Final = "succeed"
+REMOVE: Final = "remove"  # only in `RunInputs.skipped`
 # What a change of a run does to such a job; "skip" is for one that has not started.
 FATES: Final = {SKIP: "mark as skipped", SUCCEED: "mark as succeeded"}
 ACTION_OF: Final = {fate: action for action, fate in FATES.items()}
@@ -27,10 +32,46 @@ STATE_OF: Final = {SKIP: JobState.SKIPPED, SUCCEED: JobState.COMPLETED}
 
 
 def reason_of(mark: Mark) -> str:
+    if mark.action == REMOVE:
+        return "its addition was undone"
+    if not mark.was:  # It had not started.
+        words = f"skipped by {mark.by}" if mark.by else "skipped on request"
+        return f"{words}: {mark.reason}" if mark.reason else words
     what = "skipped" if mark.action == SKIP else "marked as succeeded"
     by = f"by {mark.by}" if mark.by else "on request"
     words = f"{f'{mark.source} was ' if mark.source else ''}{what} {by} after it was {mark.was}"
     return f"{words}: {mark.reason}" if mark.reason else words
+
+
+def skipped(run: Run) -> Mapping[JobId, Mark]:
+    """Return the jobs that stay skipped. Only the marks of those that had ended say what they were."""
+    return {} if run.inputs is None else run.inputs.skipped
+
+
+def stays_closed(run: Run, job: Job) -> bool:
+    """Return whether a rerun passes over a skipped job, because no other job has to wait for it."""
+    mark = skipped(run).get(job.id)
+    return mark is not None and (mark.action == REMOVE or not job.children)
+
+
+def forget_skip(run: Run, job: JobId) -> None:
+    """Let the job run again, because somebody has named it or it has another item."""
+    if run.inputs is not None:
+        run.inputs.skipped.pop(job, None)
+
+
+def removed(run: Run) -> dict[JobId, None]:
+    """Return the removed jobs whose IDs are free. Those with records beside the graph keep theirs."""
+    jobs = (
+        read_only(run.jobs)[name] for name, mark in skipped(run).items() if mark.action == REMOVE
+    )
+    return {
+        job.id: None
+        for job in jobs
+        if job.state.is_over
+        and not job.features & (Feature.SERVICE | Feature.INSTANCE)
+        and not (job.id in run.foreach or job.id in run.gates)
+    }
 
 
 def files_of(state: State, run: Run, job: Job, action: str | None) -> Manifest | None:

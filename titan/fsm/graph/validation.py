@@ -6,7 +6,7 @@ Works on graphs of any depth: no recursion, and one pass when parents are declar
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from typing import NamedTuple
 
 from titan import limits
@@ -20,11 +20,16 @@ from titan.spec.messages import msg
 
 
 def why_not_graph(
-    jobs: Sequence[Job], *, known: Mapping[JobId, Job], absent: str = "which does not exist"
+    jobs: Sequence[Job],
+    *,
+    known: Mapping[JobId, Job],
+    free: Container[JobId] = (),
+    absent: str = "which does not exist",
 ) -> Rejected | None:
     """Return why these jobs cannot join a run that has `known` jobs: duplicates, unknown parents, a cycle.
 
-    `absent` says in the refusal what is wrong with a parent that is nowhere.
+    `free` has the known IDs that they may take. `absent` says in the refusal what is wrong with a parent
+    that is nowhere.
     """
     total = len(jobs) + len(known)
     if total > limits.JOBS_PER_RUN_MAX:
@@ -34,11 +39,11 @@ def why_not_graph(
     new: dict[JobId, Job] = {}
     in_order = True
     for job in jobs:
-        if job.id in new or job.id in known:
+        if job.id in new or (job.id in known and job.id not in free):
             return Rejected("duplicate_job", msg("duplicate job id '{}'", job.id))
         if in_order:
             for parent in job.parents:
-                if parent not in new and parent not in known:
+                if parent not in new and (parent not in known or parent in free):
                     in_order = False  # declared later, unknown, or itself
         new[job.id] = job
     if in_order:  # every parent stands before its children: the usual case needs no search

@@ -16,7 +16,7 @@ from titan.api.states import SUSPENDED, JobState
 from titan.api.steps import CLEANUP_AFTER_STEPS, COVERED_ENTRY, WAIT_WORK
 from titan.fsm.files import checkpoints
 from titan.fsm.inputs.code import follows_run
-from titan.fsm.inputs.progress import reset_ms
+from titan.fsm.inputs.progress import outdated_ms
 from titan.fsm.kernel import timers
 from titan.fsm.kernel.handlers import Stamp, Turn
 from titan.fsm.kernel.outcomes import Rejected
@@ -274,7 +274,7 @@ def _adding(state: State, run: Run, at: Stamp) -> Attempt | None:
 
 def _predates_inputs(state: State, run: Run, added: Added, attempt: Attempt) -> bool:
     """Return whether the task has completed, or its inputs have changed, since it declared the job."""
-    since_ms, first = reset_ms(run, attempt.job), attempt.number
+    since_ms, first = outdated_ms(run, attempt.job), attempt.number
     for one in reversed(run.jobs[attempt.job].history):
         if one.assigned_ms < since_ms or not (one.cause or one.exit_code):
             return added.attempt < first and state.version >= Since.REPLACED_JOBS
@@ -297,7 +297,7 @@ def _has_old_code(state: State, run: Run, job: Job, spec: JobSpec) -> bool:
 
 def _is_stale(run: Run, job: Job, task: JobId) -> bool:
     """Return whether the job ran for other inputs than the task has now."""
-    return job.state.is_over and (job.started_ms or job.ended_ms) < reset_ms(run, task)
+    return job.state.is_over and (job.started_ms or job.ended_ms) < outdated_ms(run, task)
 
 
 def _runs_again(run: Run, job: Job, task: Job) -> bool:

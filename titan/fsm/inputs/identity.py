@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
@@ -33,6 +33,8 @@ from titan.spec.fast_paths import INPUTS
 from titan.spec.model import Call, JobSpec
 from titan.spec.namespaces import qualified
 from titan.spec.operations import ExpressionError
+
+_ARGUMENTS: Final = ("file", "argv", "shell", "args", "kwargs", "env", "stdin", "artifacts_in")
 
 
 def input_identity(
@@ -76,6 +78,15 @@ def _context(turn: Turn, run: Run, spec: JobSpec, *, as_of: int) -> bytes:
 def has_same_inputs(old: JobSpec, new: JobSpec) -> bool:
     """Return whether two declarations of a job differ only in fields that are no inputs."""
     return _input_fields(old) == _input_fields(new)
+
+
+def arguments_digest(job: Job, spec: JobSpec) -> bytes:
+    """Digest what this declaration gives to the job's code. A task's call is known by its ID alone.
+
+    The values of expressions and files need no digest, because only a rerun of an ancestor changes them.
+    """
+    is_call = job.added is not None and spec.call is not None
+    return digest([] if is_call else [getattr(spec, name) for name in _ARGUMENTS])
 
 
 class CallIdentity(NamedTuple):

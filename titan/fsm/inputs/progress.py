@@ -1,4 +1,4 @@
-"""When a job's checkpoint, steps, recorded waits and added jobs stop being valid.
+"""When a job's checkpoint, steps, recorded waits, signals and added jobs stop being valid.
 
 The identity is recorded when a job first saves progress, or starts with `cache`; other jobs pay nothing.
 Each later attempt is checked against it as it is assigned, so nothing that changes an input needs a hook.
@@ -37,7 +37,7 @@ from titan.api.steps import (
 )
 from titan.fsm.files import checkpoints
 from titan.fsm.inputs import sources
-from titan.fsm.inputs.identity import context_of, input_identity
+from titan.fsm.inputs.identity import arguments_digest, context_of, input_identity
 from titan.fsm.inputs.inheritance import ANY_CODE, Changes, inheritance
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.results.callers import (
@@ -48,11 +48,12 @@ from titan.fsm.results.callers import (
     steps_of,
     tasks_above,
 )
+from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.state.features import Feature
 from titan.fsm.state.inputs import Identity, Progress
 from titan.fsm.state.model import Attempt, Job, Run, State, inputs_of
 from titan.fsm.state.watched import read_only
-from titan.fsm.tasks import cleanups, steps
+from titan.fsm.tasks import cleanups, signals, steps
 from titan.ids import AttemptId, JobId
 from titan.limits import HISTORY_BYTES_MAX
 from titan.spec.keyed_objects import changes_state
@@ -83,6 +84,7 @@ def check(turn: Turn, run: Run, job: Job, *, attempt: Attempt) -> bool:
     if before is None and not job.features & Feature.CACHED:
         return False
     now = Progress(input_identity(turn, run, job), attempt.id)
+    _note_arguments(turn.state, job, now)
     if before is not None:
         inherit = _inherit if turn.state.version >= Since.INHERITANCE else _inherit_until_10
         inherit(turn, run, job, before, now, attempt=attempt)
@@ -103,7 +105,14 @@ def _inherit(
         steps.discard(turn, run.id, job.id)
     is_reset = inherits.calls == "none"
     now.reset_ms = turn.at.now_ms if is_reset else before.reset_ms
-    now.is_cacheable = is_reset or (before.is_cacheable and before.identity == now.identity)
+    is_same = before.identity == now.identity
+    if turn.state.version >= Since.KEPT_PROGRESS:
+        if is_reset:
+            signals.discard_outdated(turn, run, job)
+        is_recoded = changes.declared and inherits.calls != "all"
+        now.recoded_ms = turn.at.now_ms if is_recoded else before.recoded_ms
+        is_same |= not has_saved(turn.state, run, job)
+    now.is_cacheable = is_reset or (before.is_cacheable and is_same)
     now.has_futures, now.replays = before.has_futures, before.replays
     now.checks_replay = inherits.steps and inherits.checks_replay
     if inherits.calls == "all":
@@ -200,7 +209,7 @@ def complete(run: Run, job: Job) -> Progress | None:
 
 
 def keep_calls(run: Run, task: JobId, *, has_new_code: bool) -> None:
-    """The task's next attempt reuses its completed calls. With new code, it loses its checkpoint."""
+    """The task's next attempt reuses its completed calls. Until version 12, new code had to be noted."""
     known = inputs_of(run).progress
     if (before := known.get(task)) is not None:
         identity = replace(before.identity, declared=ANY_CODE) if has_new_code else before.identity
@@ -235,13 +244,26 @@ def changes_since(run: Run, job: Job, before: Progress, now: Identity) -> Change
         is_rerun=inputs_of(run).reruns.get(job.id, 0) > before.attempt,
         declared=before.identity.declared != now.declared,
         context=before.identity.context != now.context,
+        arguments=has_other_arguments(job, before, made=job),
         upstream=has_other_upstream(run, job, before),
     )
 
 
+def has_other_arguments(job: Job, before: Progress, *, made: Job) -> bool:
+    """Return `Changes.arguments` of the job's next attempt, if that has the declaration of `made`."""
+    known = before.arguments or arguments_digest(job, decode_spec(job))
+    return known != arguments_digest(job, decode_spec(made))
+
+
+def _note_arguments(state: State, job: Job, progress: Progress) -> None:
+    if state.version >= Since.KEPT_PROGRESS and not progress.arguments:
+        progress.arguments = arguments_digest(job, decode_spec(job))
+
+
 def has_other_upstream(run: Run, job: Job, before: Progress) -> bool:
     """Return `Changes.upstream` of the job's next attempt."""
-    reset_at_ms = 0 if job.added is None else reset_ms(run, job.added.by)
+    above = run.inputs.progress.get(job.added.by) if job.added and run.inputs else None
+    reset_at_ms = 0 if above is None else above.reset_ms
     if any(last.assigned_ms < reset_at_ms for last in job.history[-1:]):
         return True
     if before.replays and _has_only_resumed(run, job, since=before.attempt):
@@ -257,25 +279,35 @@ def _has_only_resumed(run: Run, job: Job, *, since: int) -> bool:
     return all(one.cause or one.exit_code for one in (*ends, *job.history))
 
 
-def reset_ms(run: Run, job: JobId) -> int:
-    """Return when the job's progress was last discarded, or 0."""
-    found = run.inputs.progress.get(job) if run.inputs is not None else None
-    return 0 if found is None else found.reset_ms
+def outdated_ms(run: Run, task: JobId) -> int:
+    """Return the time before which the task's calls were for other inputs or other code, or 0."""
+    found = run.inputs.progress.get(task) if run.inputs is not None else None
+    return 0 if found is None else max(found.reset_ms, found.recoded_ms)
 
 
 def progress_of(turn: Turn, run: Run, job: Job) -> Progress | None:
-    """Return the job's record. Progress from before version 7 has none and gets the current identity."""
+    """Return the job's record, and give it the current inputs where it has none.
+
+    Signals come without a record, and so does progress from before version 7.
+    """
     found = run.inputs.progress.get(job.id) if run.inputs is not None else None
-    if found is None and job.history and _has_saved(turn.state, run, job):
+    if found is None and job.history and has_saved(turn.state, run, job):
         found = Progress(
             input_identity(turn, run, job), job.history[-1].attempt, is_cacheable=False
         )
         inputs_of(run).progress[job.id] = found
+    if found is not None:
+        _note_arguments(turn.state, job, found)
     return found
 
 
-def _has_saved(state: State, run: Run, job: Job) -> bool:
-    return job.id in state.steps.get(run.id, ()) or job.id in state.checkpoints.get(run.id, ())
+def has_saved(state: State, run: Run, job: Job) -> bool:
+    """Return whether the job has steps, a checkpoint or unread signals."""
+    return (
+        job.id in state.steps.get(run.id, ())
+        or job.id in state.checkpoints.get(run.id, ())
+        or signals.has_unread(state, run, job)
+    )
 
 
 def note_command(turn: Turn, command: Command, *, attempt_id: AttemptId) -> None:
@@ -352,6 +384,7 @@ def _record(turn: Turn, attempt: Attempt) -> Progress:
     if attempt.job not in known:
         identity = input_identity(turn, run, run.jobs[attempt.job], as_of=attempt.fence)
         known[attempt.job] = Progress(identity, attempt.id, is_cacheable=False)
+        _note_arguments(turn.state, run.jobs[attempt.job], known[attempt.job])
     return known[attempt.job]
 
 
@@ -372,7 +405,7 @@ def job_is_reopened(turn: Turn, run: Run, job: Job) -> None:
     note_rerun(turn, run, job)
     cleanups.job_is_reopened(turn.state, run, job)
     known = inputs_of(run).progress.get(job.id)
-    if known is not None and turn.state.version >= Since.INHERITANCE:
+    if known is not None and Since.INHERITANCE <= turn.state.version < Since.KEPT_PROGRESS:
         # A secret that is replaced while the job is queued must not discard steps unannounced.
         known.ignores_context = known.identity.context == context_of(turn, run, job)
     if job.added is not None and turn.state.version >= Since.ORDERED_CALLS:

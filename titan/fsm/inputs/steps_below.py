@@ -1,19 +1,21 @@
-"""Refuses a rerun that would repeat the recorded steps of a later job or a sub-run. Changes nothing.
+"""Refuses a change that would repeat the recorded steps of unfinished work. Changes nothing.
 
-Those steps cannot be kept, because their results come from the ancestor's old data. Neither can those of
-an unfinished sub-run, whose job starts a new one.
+Steps cannot be kept once an ancestor runs again or the job has other arguments, because their results come
+from the old data. Nothing of an unfinished sub-run can be kept either, because its job starts a new one.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
 from titan.api.states import JobState, RunState
 from titan.api.steps import CLEANUP_AFTER_STEPS, CLEANUP_ALONE, STEP_BELOW, WAIT_WORK
+from titan.fsm.files import checkpoints
+from titan.fsm.graph import marks
 from titan.fsm.graph.subrun_links import subrun_of
-from titan.fsm.inputs.inheritance import lineage
-from titan.fsm.inputs.progress import has_other_upstream
+from titan.fsm.inputs.inheritance import START_OVER, lineage
+from titan.fsm.inputs.progress import has_other_arguments, has_other_upstream
 from titan.fsm.inputs.sources import descendants
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.results.callers import is_left_behind, progress_of, steps_of, tolerated_count
@@ -44,9 +46,12 @@ def why_repeats_steps(
     tasks = {task.id: task for task in _unfinished(state, run) if not asking or task.live != asking}
     subruns = steps_in_subruns(state, run)
     below = descendants(run, rerun) if tasks or subruns else {}
-    if name := next((name for name in subruns if name in rerun or name in below), None):
+    replaced = [name for name in subruns if name in rerun or name in below]
+    replaced += [name for name in subruns_with_progress(state, run) if name in rerun]
+    if name := next(iter(replaced), None):
         child = subrun_of(run, read_only(run.jobs)[name])
-        why = f"this would repeat the recorded steps of sub-run {child} of job '{name}'"
+        loss = "repeat the recorded steps" if name in subruns else "discard the progress"
+        why = f"this would {loss} of sub-run {child} of job '{name}'"
         resume = f"resume it with `titan rerun {child}` and then `titan rerun {run.id}`"
         remedy = f"titan rerun {run.id} --from {below.get(name, name)} --start-over"
         return Rejected("not_ready", f"{why}; {resume}, or use `{remedy}`")
@@ -60,23 +65,59 @@ def why_repeats_steps(
     return Rejected("not_ready", f"{why}{more}; to allow that, use `{remedy}`")
 
 
-def steps_in_subruns(state: State, run: Run) -> dict[JobId, int]:
-    """Count the steps of each job's sub-run and the runs below it, if some of its work is unfinished."""
-    runs, found = read_only(state.runs), dict[JobId, int]()
+def why_other_arguments(
+    state: State, run: Run, rerun: Collection[JobId], *, made: Mapping[JobId, Job]
+) -> Rejected | None:
+    """Return why a person has to decide about a job's steps. `made` has the redeclared jobs."""
+    if not (rerun or made) or state.version < Since.KEPT_PROGRESS:
+        return None
+    again = set(rerun)
+    for task in _unfinished(state, run):
+        before = progress_of(run, task)
+        is_next = task.id in again or (task.id in made and not task.state.is_over)
+        if before is None or before.keeps_steps or START_OVER in before.history or not is_next:
+            continue
+        is_other = has_other_arguments(task, before, made=made.get(task.id, task))
+        if is_other and _would_lose(run, task):
+            why = f"job '{task.id}' has recorded steps with another command, arguments or variables"
+            remedy = "rerun it with --start-over to repeat them, or with --keep-steps to keep them"
+            return Rejected("not_ready", f"{why}; {remedy} (before an edit, in a paused run)")
+    return None
+
+
+def unfinished_subruns(state: State, run: Run) -> Iterator[tuple[JobId, Run]]:
+    """Yield each job whose sub-run has unfinished work, with that run and with each run below it."""
+    runs = read_only(state.runs)
     for name in filter(runs.__contains__, state.families.get(run.root or run.id, ())):
-        child = holder = runs[name]
+        child = runs[name]
         while child.parent_run != run.id and child.parent_run in runs:
             child = runs[child.parent_run]
         job = read_only(run.jobs).get(child.parent_job)
         if job is None or job.state is JobState.PENDING or subrun_of(run, job) != child.id:
             continue
-        if child.state is RunState.COMPLETED and not tolerated_count(child):
-            continue
-        jobs = read_only(holder.jobs)
-        count = sum(count_work(state, holder, jobs[one]) for one in state.steps.get(name, ()))
+        if child.state is not RunState.COMPLETED or tolerated_count(child):
+            yield job.id, runs[name]
+
+
+def steps_in_subruns(state: State, run: Run) -> dict[JobId, int]:
+    """Count the steps of the `unfinished_subruns` by job."""
+    found: dict[JobId, int] = {}
+    for name, below in unfinished_subruns(state, run):
+        jobs = read_only(below.jobs)
+        count = sum(count_work(state, below, jobs[one]) for one in state.steps.get(below.id, ()))
         if count := count + sum(map(_has_changed_state, jobs.values())):
-            found[job.id] = found.get(job.id, 0) + count
+            found[name] = found.get(name, 0) + count
     return found
+
+
+def subruns_with_progress(state: State, run: Run) -> list[JobId]:
+    """Return the jobs whose `unfinished_subruns` have checkpoints, unread signals or skipped jobs."""
+    subruns = unfinished_subruns(state, run) if state.version >= Since.KEPT_PROGRESS else ()
+    return [
+        name
+        for name, below in subruns
+        if checkpoints.lasting(state, below.id) or below.id in state.mail or marks.skipped(below)
+    ]
 
 
 def _has_changed_state(job: Job) -> bool:

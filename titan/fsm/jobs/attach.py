@@ -11,7 +11,9 @@ from collections.abc import Sequence
 from titan.api.states import JobState
 from titan.fsm.budgets import debits
 from titan.fsm.files import blob_refs
-from titan.fsm.jobs import lifecycle
+from titan.fsm.graph import marks
+from titan.fsm.jobs import edges, lifecycle
+from titan.fsm.kernel.handlers import Turn
 from titan.fsm.rules.retry_policy import new_service
 from titan.fsm.sharing import object_lines
 from titan.fsm.state import lookups
@@ -30,6 +32,21 @@ def grow(state: State, run: Run, new: Sequence[Job]) -> None:
     if run.id in state.runs:
         debits.debit(state, run, new)
         object_lines.join(state, run, new)
+
+
+def make_way(turn: Turn, run: Run, new: Sequence[Job]) -> None:
+    """Delete the removed jobs whose IDs the new ones take. They have never started."""
+    for old in [run.jobs[job.id] for job in new if job.id in run.jobs]:
+        children = [run.jobs[name] for name in old.children]
+        left = {one.id: tuple([name for name in one.parents if name != old.id]) for one in children}
+        edges.relink(run, {old.id: (), **left})
+        marks.forget_skip(run, old.id)
+        debits.refund(turn.state, run, old)
+        blob_refs.release(turn, blob_refs.of_jobs([old]))
+        run.counts[old.state] -= 1
+        if not run.counts[old.state]:
+            del run.counts[old.state]
+        del run.jobs[old.id]
 
 
 def connect(state: State, run: Run, new: Sequence[Job]) -> None:

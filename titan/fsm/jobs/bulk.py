@@ -65,7 +65,7 @@ class BulkEnd:
         if self._turn.state.key_claims:
             claims.release(self._turn, self._run.id, job.id)
         if self._turn.state.checkpoints:
-            checkpoints.job_is_over(self._turn, self._run, job)
+            checkpoints.job_is_over(self._turn, self._run, job, to=self._to)
         if job.unpaid:
             debits.job_ended(self._run, job)
         if job.id in self._run.budget_gates:

@@ -116,7 +116,7 @@ def end(turn: Turn, run: Run, job: Job, *, to: JobState, reason: str = "") -> No
     if run.tolerated and run.is_grown and to in tolerance.FAILURES and job.id not in run.tolerated:
         tolerance.caller_fails(turn, run, job)
     if turn.state.checkpoints:
-        checkpoints.job_is_over(turn, run, job)
+        checkpoints.job_is_over(turn, run, job, to=to)
     if turn.state.steps:
         steps.job_is_over(turn, run, job, to=to)
         if run.is_grown and steps.awaits_approval(turn.state, run, job):
@@ -193,12 +193,15 @@ def unblock_all(turn: Turn, run: Run, free: Iterable[Job]) -> None:
         run.reopened or JobState.SKIPPED in run.counts or JobState.CANCELLED in run.counts
     )
     parked = () if run.rollout is None else run.rollout.parked
+    skipped = () if run.inputs is None else run.inputs.skipped
     for job in free:
         if job.unpaid:
             continue  # a budget has to pay first
         if job.id in parked:
             park(turn, run, job)
-        elif asks_first(job) or (may_be_stale and sources.needs_check(run, job)):
+        elif (
+            asks_first(job) or job.id in skipped or (may_be_stale and sources.needs_check(run, job))
+        ):
             ask_soon(turn, run, job)
         elif may_be_timed(job) or not asks_for_worker(job):
             policy = policy_of(job)
@@ -426,7 +429,7 @@ def _skip_alike(turn: Turn, run: Run, never: Sequence[Job], parent: Job) -> None
             debits.job_ended(run, job)
     if turn.state.checkpoints:
         for job in never:
-            checkpoints.job_is_over(turn, run, job)
+            checkpoints.job_is_over(turn, run, job, to=JobState.SKIPPED)
     counts = run.counts
     counts[JobState.PENDING] -= len(never)
     if not counts[JobState.PENDING]:

@@ -306,7 +306,7 @@ def run_is_over(turn: Turn, run: Run) -> None:
         _shelve(state, run, state.under)
     elif _shelve(state, run, state.over):
         _put_in_order(state, run)
-    signals.run_is_over(state, run.id)
+    signals.run_is_over(state, run)
     _look_again(turn, by_ms=run.ended_ms + state.retention.keep_ms)
 
 
@@ -319,6 +319,8 @@ def _shelve(state: State, run: Run, shelf: dict[RunId, int]) -> bool:
     """Note how many jobs the run has; whether it is new there."""
     known = shelf.get(run.id, 0)
     state.over_jobs += len(run.jobs) - known
+    if run.id in state.mail and signals.is_counted(state, run.id):
+        state.mail_bytes -= signals.bytes_of(state, run.id)
     shelf[run.id] = len(run.jobs)
     return not known
 
@@ -343,6 +345,8 @@ def run_is_live(state: State, run: Run) -> bool:
     """Remove the run from the finished runs, and return whether it was among them."""
     jobs = state.over.pop(run.id, 0) or state.under.pop(run.id, 0)
     state.over_jobs -= jobs
+    if jobs and run.id in state.mail:
+        state.mail_bytes += signals.bytes_of(state, run.id)
     return jobs != 0
 
 
@@ -533,11 +537,12 @@ def _forget_one(turn: Turn, run: Run, *, root: Run, limit: str) -> int:
 
 
 def _release(turn: Turn, run: Run) -> None:
-    """Release the run's bundles, files, checkpoints, steps and logs."""
+    """Release the run's bundles, files, checkpoints, steps, signals and logs."""
     blob_refs.release(turn, blob_refs.of_run(run))
     artifacts.run_is_forgotten(turn, run.id)
     checkpoints.run_is_forgotten(turn, run.id)
     steps.run_is_forgotten(turn, run.id)
+    signals.run_is_forgotten(turn.state, run.id)
     log_packs.run_is_forgotten(turn, run.id)
 
 

@@ -15,9 +15,9 @@ from typing import Final
 from titan.api.runs import RetryJob
 from titan.api.states import JobState
 from titan.fsm.dates.superseded import leads_to_table, why_closed
-from titan.fsm.graph import propagation, revisions, subrun_links
+from titan.fsm.graph import marks, propagation, revisions, subrun_links
 from titan.fsm.inputs import progress, sources
-from titan.fsm.inputs.steps_below import why_repeats_steps
+from titan.fsm.inputs.steps_below import why_other_arguments, why_repeats_steps
 from titan.fsm.jobs import attempts, foreach, lifecycle
 from titan.fsm.jobs.bulk import BulkReopen
 from titan.fsm.kernel.events import JobReady
@@ -64,10 +64,12 @@ def retry_job(state: State, cmd: RetryJob, at: Stamp) -> Outcome:
     if found.culprit is not None:
         why = f"job '{first.id}' could not start: {why_never(first, found.culprit)}; retry that one"
         return Rejected("not_ready", why)
-    if refusal := why_repeats_steps(state, run, (job.id, *instances), asking=at.attempt):
+    refusal = why_repeats_steps(state, run, (job.id, *instances), asking=at.attempt)
+    if refusal := refusal or why_other_arguments(state, run, (job.id, *instances), made={}):
         return refusal
     turn = Turn(state, at)
     run.cancelled = False
+    marks.forget_skip(run, job.id)
     revisions.note(state, run, _revision(turn, run, cmd))
     work = _work(turn, run, job, instances, first=first, is_whole=is_whole)
     piece = _Piece(turn, run, work, steps=at.budget.allowance)
@@ -254,7 +256,8 @@ class _Piece:
 
     def _decide_one(self, job: Job) -> None:
         is_live = self._work.is_deep and not job.state.is_over
-        waiting = None if is_live else self._parents_to_wait_for(job)
+        stays = is_live or marks.stays_closed(self._run, job)
+        waiting = None if stays else self._parents_to_wait_for(job)
         if job.state is JobState.COMPLETED and not self._is_touched(job):
             waiting = None
         self._steps -= len(job.parents) or 1

@@ -10,14 +10,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final
 
+from msgspec.structs import replace
+
 from titan import limits
 from titan.api.mutations import MutateRun
 from titan.api.states import JobState, Mark
 from titan.fsm.graph import marks, propagation, revisions, submitted
 from titan.fsm.inputs import progress
-from titan.fsm.inputs.steps_below import why_repeats_steps
 from titan.fsm.jobs import attempts, edges, lifecycle
-from titan.fsm.jobs.attach import grow
+from titan.fsm.jobs.attach import grow, make_way
 from titan.fsm.jobs.bulk import BulkEnd
 from titan.fsm.kernel.events import JobChanged, JobReady
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
@@ -28,7 +29,7 @@ from titan.fsm.mutations.followup import go_on
 from titan.fsm.rules import authors
 from titan.fsm.rules.retry_policy import has_expressions, policy_of
 from titan.fsm.rules.trigger_rules import TriggerVerdict, assess, has_settled
-from titan.fsm.state.model import Job, Run, State, is_ready
+from titan.fsm.state.model import Job, Run, State, inputs_of, is_ready
 from titan.fsm.state.propagation import Mutating, PendingNotice
 from titan.fsm.state.records import Authors, Revision
 from titan.ids import JobId
@@ -37,7 +38,6 @@ from titan.spec.version_gates import Since
 
 _CONTENT: Final = ("args", "env", "depends_on")  # parents supply files and outputs
 _FOLLOWING: Final = ("cancel", *marks.ACTION_OF, "rerun")  # in this order
-_REMOVED: Final = "its addition was undone"
 
 
 @handles(MutateRun)
@@ -55,7 +55,7 @@ def mutate_run(state: State, cmd: MutateRun, at: Stamp) -> Outcome:
     if draft.is_empty:
         return Applied(run.revision)
     refusal = gate_bypasses.why_not_around(state, draft, at, by=cmd.by)
-    if refusal := refusal or why_repeats_steps(state, run, draft.reruns(), asking=at.attempt):
+    if refusal := refusal or draft.why_repeats_steps(asking=at.attempt):
         return refusal
     turn = Turn(state, at)
     commit(turn, draft, by=cmd.by, note=cmd.note)
@@ -137,10 +137,19 @@ def _sign(draft: Draft, editors: Authors) -> None:
     authors.note_edit(run, edited, editors)
 
 
-def _reason(revision: Revision) -> str:
-    """Why a job was skipped."""
-    by = f"skipped by {revision.by}" if revision.by else "skipped on request"
-    return f"{by}: {revision.note}" if revision.note else by
+def _note_skips(turn: Turn, draft: Draft, mark: Mark) -> None:
+    """A task that skips a job only chooses a branch, and may choose another when it runs again."""
+    run, skips = draft.run, () if turn.at.attempt else ("skip", marks.FATES[marks.SKIP])
+    for name, fate in draft.fates.items() if turn.state.version >= Since.LASTING_SKIPS else ():
+        job = run.jobs[name]
+        if fate == "remove":
+            inputs_of(run).skipped[name] = replace(mark, action=marks.REMOVE)
+        elif fate in skips:
+            inputs_of(run).skipped[name] = replace(
+                mark, was=job.state.value if job.state.is_over else ""
+            )
+        elif fate in ("rerun", marks.FATES[marks.SUCCEED]):
+            marks.forget_skip(run, name)
 
 
 # --- the graph ------------------------------------------------------------------------------------
@@ -148,6 +157,9 @@ def _reason(revision: Revision) -> str:
 
 def _carry_out(turn: Turn, draft: Draft, revision: Revision) -> None:
     run = draft.run
+    mark = Mark(action=marks.SKIP, by=revision.by, at_ms=revision.at_ms, reason=revision.note)
+    _note_skips(turn, draft, mark)
+    had_ended = {name for name in draft.having("remove") if run.jobs[name].state.is_over}
     for name in draft.having("restart"):
         job = run.jobs[name]
         attempts.revoke(turn, turn.state.attempts[job.live], cause="rerouted")
@@ -164,12 +176,14 @@ def _carry_out(turn: Turn, draft: Draft, revision: Revision) -> None:
         new_code.replace_code(turn, run, draft.code, revision=revision.number)
     for name in draft.left_to_tasks:
         progress.outdate(run, run.jobs[name], rerun=draft.fates)
+    make_way(turn, run, draft.new)
     grow(turn.state, run, draft.new)
     turn.events.extend(JobChanged(run.id, job.id, job.state) for job in draft.new)
     edges.relink(run, draft.parents)
     ended = _replace(turn, draft, was_free=was_free)
-    ended += _end(turn, run, draft.having("skip"), reason=_reason(revision))
-    ended += _end(turn, run, draft.having("remove"), reason=_REMOVED)
+    ended += _end(turn, run, draft.having("skip"), reason=marks.reason_of(mark))
+    removed = [name for name in draft.having("remove") if name not in had_ended]
+    ended += _end(turn, run, removed, reason=marks.reason_of(replace(mark, action=marks.REMOVE)))
     turn.at.budget.left -= len(ended) + len(draft.new) + len(draft.made)
     work = Mutating(
         turn.at.now_ms,
@@ -181,7 +195,7 @@ def _carry_out(turn: Turn, draft: Draft, revision: Revision) -> None:
         failed=draft.failed,
     )
     if any(map(draft.having, marks.ACTION_OF)):
-        work.mark = Mark(action="", by=revision.by, at_ms=revision.at_ms, reason=revision.note)
+        work.mark = replace(mark, action="")
     if draft.having("rerun") or draft.failed or draft.outdated or work.mark is not None:
         run.cancelled = False
     if go_on(turn, run, work, steps=turn.at.budget.allowance):

@@ -29,6 +29,7 @@ from titan.fsm.dates.superseded import why_closed
 from titan.fsm.gates import handlers as gates
 from titan.fsm.graph import dependents, marks, revisions
 from titan.fsm.graph.validation import why_not_asked, why_not_graph
+from titan.fsm.inputs.steps_below import why_other_arguments, why_repeats_steps
 from titan.fsm.jobs import edges, foreach
 from titan.fsm.kernel.handlers import Budget
 from titan.fsm.kernel.outcomes import Rejected
@@ -92,6 +93,14 @@ class Draft:
         names = [*self.having("rerun"), *self.failed, *self.outdated]
         each = (foreach.to_retry(self.run, self.run.jobs[name], is_whole=True) for name in names)
         return names + [name for instances in each for name in instances]
+
+    def why_repeats_steps(self, *, asking: int = 0, keeps_steps: bool = False) -> Rejected | None:
+        """Why it needs `--start-over`. With `keeps_steps`, other arguments are no reason."""
+        state, run, reruns = self.state, self.run, self.reruns()
+        refusal = why_repeats_steps(state, run, reruns, asking=asking)
+        if refusal is not None or keeps_steps:
+            return refusal
+        return why_other_arguments(state, run, reruns, made=self.made)
 
     # --- one edit after the other ---------------------------------------------------------------
 
@@ -366,7 +375,8 @@ class Draft:
         if isinstance(made, Rejected):
             return made
         self.new = made
-        refusal = why_not_graph(made, known=run.jobs) or why_not_jobs(
+        free = marks.removed(run).keys() - self.fates.keys()
+        refusal = why_not_graph(made, known=run.jobs, free=free) or why_not_jobs(
             self.state, made, run=run.name, pipeline=run.pipeline, namespace=run.namespace
         )
         return refusal or debits.why_not_more(self.state, run, jobs=len(made))
@@ -482,6 +492,6 @@ def _take_back(draft: Draft, revision: Revision, *, what: str) -> Rejected | Non
             if name not in added and not child.state.is_over and job.id in draft.parents_of(child):
                 why = f"{what}: job '{name}' depends on '{job.id}', which it added"
                 return Rejected("cannot_undo", why)
-        if not job.state.is_over:
+        if not job.state.is_over or draft.state.version >= Since.LASTING_SKIPS:
             draft.decide(job, "remove")
     return None

@@ -1,6 +1,6 @@
 """Updates the instances of a foreach job after a rerun has changed its list.
 
-Jobs are never removed from a run. An instance gets the new item at its index; instances beyond a shorter
+Instances never leave a run. Each gets the new item at its index; instances beyond a shorter
 list are skipped; a longer list adds instances in the usual way (`titan/fsm/jobs/foreach.py`).
 """
 
@@ -9,6 +9,7 @@ from __future__ import annotations
 import msgspec
 
 from titan.api.states import JobState
+from titan.fsm.graph import marks
 from titan.fsm.jobs import attempts, foreach, lifecycle
 from titan.fsm.kernel import allowances
 from titan.fsm.kernel.handlers import Turn
@@ -48,6 +49,7 @@ def replace(turn: Turn, run: Run, job: Job, elements: tuple[bytes, ...]) -> None
             instance = run.jobs[instance_id(job.id, place)]
             if place < len(elements):
                 _set_item(instance, elements[place])
+                marks.forget_skip(run, instance.id)
             if place < len(elements) or instance.state is not JobState.SKIPPED:
                 changed.append(instance)
     ended = [one.id for one in changed if one.state.is_over]

@@ -36,7 +36,7 @@ from titan.fsm.mutations.marking import MARKABLE
 from titan.fsm.queries.lineage import Redone, dependents
 from titan.fsm.repairs.backfills import stops
 from titan.fsm.repairs.handlers import check
-from titan.fsm.repairs.kept_steps import movable, with_default
+from titan.fsm.repairs.kept_steps import movable
 from titan.fsm.repairs.repeated_steps import steps_of_repair
 from titan.fsm.repairs.versions import is_waiting
 from titan.fsm.results.callers import tasks_above
@@ -362,10 +362,11 @@ def _plan(state: State, run: Run, repair: Repair, *, code: UseCode | None) -> Ru
         clean_up=repair.clean_up,
         code=code,
     )
-    found = check(state, run, with_default(state, run, command), budget=Budget())
+    found = check(state, run, command, budget=Budget())
     if isinstance(found, Rejected):
         return replace(view, refused=found.code, why=found.why)
-    steps = steps_of_repair(found)
+    progress = steps_of_repair(found)._asdict()
+    del progress["keepable_steps"]
     only_moves = bool(found.moved or found.calls) and not found.again
     return replace(
         view,
@@ -373,8 +374,7 @@ def _plan(state: State, run: Run, repair: Repair, *, code: UseCode | None) -> Ru
         only_moves=only_moves,
         skips_clean_up=repair.action == "cancel" and bool(run.suspended) and not repair.clean_up,
         **found.result._asdict(),
-        repeated_steps=steps.repeated_steps,
-        kept_steps=steps.kept_steps,
+        **progress,
     )
 
 

@@ -20,7 +20,7 @@ from titan.fsm.dates.superseded import why_closed
 from titan.fsm.graph import marks, propagation
 from titan.fsm.graph.subrun_links import subrun_id
 from titan.fsm.inputs import progress, sources
-from titan.fsm.inputs.steps_below import steps_in_subruns, why_repeats_steps
+from titan.fsm.inputs.steps_below import steps_in_subruns, subruns_with_progress, why_repeats_steps
 from titan.fsm.jobs import cancel, foreach, waits
 from titan.fsm.kernel.handlers import Budget, Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
@@ -46,6 +46,7 @@ from titan.fsm.state.model import Run, State
 from titan.fsm.state.watched import read_only
 from titan.ids import JobId, RunId
 from titan.spec.namespaces import qualified
+from titan.spec.version_gates import Since
 
 
 class Checked(NamedTuple):
@@ -74,7 +75,7 @@ def repair_run(state: State, cmd: RepairRun, at: Stamp) -> Outcome:
         or propagation.why_not_now(state, run)
         or apply.why_changed(run, cmd.if_revision)
         or _why_not_selected(state, run, cmd)
-        or check(state, run, kept_steps.with_default(state, run, cmd), budget=at.budget)
+        or check(state, run, cmd, budget=at.budget)
     )
     if isinstance(found, Rejected):
         return found
@@ -133,8 +134,10 @@ def _replacement_id(run: Run) -> RunId:
     return subrun_id(run.id, JobId(""), 0)  # no job has that name
 
 
-def check(state: State, run: Run, cmd: RepairRun, *, budget: Budget) -> Checked | Rejected:
+def check(state: State, run: Run, asked: RepairRun, *, budget: Budget) -> Checked | Rejected:
     """What the repair will do, or why it is refused. Changes nothing."""
+    cmd = kept_steps.with_default(state, run, asked)
+    told = asked if state.version >= Since.KEPT_PROGRESS else cmd  # No default makes a task replay.
     final = None if cmd.action == "cancel" else why_closed(state, run)
     if refusal := final or _why_not(run, cmd):
         return refusal
@@ -148,7 +151,12 @@ def check(state: State, run: Run, cmd: RepairRun, *, budget: Budget) -> Checked 
         return refusal
     if cmd.version:
         upgrade = versions.upgrade(
-            state, run, cmd.version, keep_completed=keep, moves_tasks=bool(moved)
+            state,
+            run,
+            cmd.version,
+            keep_completed=keep,
+            keeps_calls=told.keeps,
+            moves_tasks=bool(moved),
         )
     if isinstance(upgrade, Rejected):
         return upgrade
@@ -181,7 +189,7 @@ def check(state: State, run: Run, cmd: RepairRun, *, budget: Budget) -> Checked 
         if not names and not (run.open_until_ms and not cmd.jobs):
             return Rejected("already_over", f"nothing to cancel in run {run.id}: it has ended")
         return Checked(draft, None, _result(run, cmd, names))
-    if not cmd.start_over and (refusal := why_repeats_steps(state, run, draft.reruns())):
+    if not cmd.start_over and (refusal := draft.why_repeats_steps(keeps_steps=cmd.keep_steps)):
         return refusal
     names, following = affected(draft)
     again = dict.fromkeys((*names, *following))
@@ -197,15 +205,16 @@ def check(state: State, run: Run, cmd: RepairRun, *, budget: Budget) -> Checked 
         return refusal
     tasks, calls = _tasks_and_calls(state, run, again)
     spared: list[JobId] = []
-    if keep:
+    if told.keeps:
         repeated = {*draft.left_to_tasks, *_repeated(state, run, calls, again, keeps_calls=True)}
         spared = [name for name in calls if name not in repeated]
     result = _result(
         run, cmd, [*names, *moved, *waiting], following, list(dict.fromkeys((*kept, *spared)))
     )
     result = result._replace(kept_calls=len(spared), repeated_calls=len(calls) - len(spared))
-    records = kept_steps.kept_progress(draft, cmd, again=again, moved=dict.fromkeys(moved))
-    return Checked(draft, upgrade, result, tasks if keep else (), again, moved, records, waiting)
+    records = kept_steps.kept_progress(draft, told, again=again, moved=dict.fromkeys(moved))
+    keeping = tasks if told.keeps else ()
+    return Checked(draft, upgrade, result, keeping, again, moved, records, waiting)
 
 
 def _check_replacement(draft: Draft, cmd: RepairRun, upgrade: Replacement) -> Checked | Rejected:
@@ -213,7 +222,8 @@ def _check_replacement(draft: Draft, cmd: RepairRun, upgrade: Replacement) -> Ch
     names = [job.id for job in pipelines.jobs_of(upgrade.version)]
     if unknown := [name for name in cmd.jobs if name not in run.jobs and name not in names]:
         return Rejected("unknown_job", f"run {run.id} has no job '{unknown[0][:200]}'")
-    known = [name for name in (*cmd.jobs, *steps_in_subruns(state, run)) if name in run.jobs]
+    subruns = (*steps_in_subruns(state, run), *subruns_with_progress(state, run))
+    known = [name for name in (*cmd.jobs, *subruns) if name in run.jobs]
     if not cmd.start_over and (refusal := why_repeats_steps(state, run, known)):
         return refusal
     result = _result(run, cmd, names)._replace(new_run=_replacement_id(run), why=upgrade.why)
@@ -358,6 +368,8 @@ def affected(draft: Draft) -> tuple[list[JobId], list[JobId]]:
         reached |= dict.fromkeys(added)
         candidates = {child: None for name in added for child in jobs[name].children}
     ordered = sorted((*skipped, *reached), key=lambda name: jobs[name].seq)
+    passed = marks.skipped(run).keys() - draft.fates.keys()
+    ordered = [name for name in ordered if name not in passed]
     shown = [name for name in ordered if not foreach.instances(run, name)] or ordered
     following = [
         one for one in shown if one not in asked and jobs[one].state is not JobState.PENDING

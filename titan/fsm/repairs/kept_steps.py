@@ -17,6 +17,7 @@ from titan.api.states import JobState, RunState
 from titan.api.steps import WAIT_WORK
 from titan.fsm.inputs import code
 from titan.fsm.inputs.inheritance import ANY_CODE, START_OVER, lineage
+from titan.fsm.inputs.progress import has_saved
 from titan.fsm.jobs import waits
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.kernel.outcomes import Rejected
@@ -27,6 +28,7 @@ from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.state.inputs import Identity, Progress
 from titan.fsm.state.model import Job, Run, State, inputs_of
 from titan.fsm.state.watched import read_only
+from titan.fsm.tasks import signals
 from titan.fsm.tasks.cleanups import is_woken
 from titan.ids import JobId
 from titan.spec.call_marks import BY_VALUE
@@ -41,7 +43,7 @@ def with_default(state: State, run: Run, cmd: RepairRun) -> RepairRun:
 
 
 def has_steps_to_keep(state: State, run: Run, cmd: RepairRun) -> bool:
-    """Return whether the rerun has to keep completed work, so that it repeats no recorded step.
+    """Return whether the rerun has to keep completed work, so that unfinished jobs keep theirs.
 
     Whoever names a completed job, or gives a completed run a new version, asks for the repetition.
     """
@@ -53,17 +55,24 @@ def has_steps_to_keep(state: State, run: Run, cmd: RepairRun) -> bool:
     if run.suspended and (cmd.version or cmd.code):
         return True
     may_outdate = bool(cmd.version) and run.state is not RunState.COMPLETED
+    with_progress = [jobs[name] for name in jobs_with_progress(state, run)]
+    if may_outdate and state.version >= Since.KEPT_PROGRESS:
+        unfinished = (job for job in with_progress if job.state is not JobState.COMPLETED)
+        if any(has_saved(state, run, job) for job in unfinished):
+            return True
     return any(
         may_outdate or any(task.state is not JobState.COMPLETED for task in lineage(run, job))
-        for job in map(jobs.__getitem__, _with_progress(state, run))
+        for job in with_progress
         if has_steps(state, run, job)
     )
 
 
-def _with_progress(state: State, run: Run) -> dict[JobId, None]:
-    """Steps from before version 7 have no `Progress`."""
+def jobs_with_progress(state: State, run: Run) -> dict[JobId, None]:
+    """Return the jobs that may have something to keep. Signals and old steps have no `Progress`."""
     recorded = run.inputs.progress if run.inputs else ()
-    return dict.fromkeys((*recorded, *state.steps.get(run.id, ())))
+    jobs = read_only(run.jobs).values() if run.id in state.mail else ()
+    signalled = (job.id for job in jobs if job.history and signals.has_unread(state, run, job))
+    return dict.fromkeys((*recorded, *state.steps.get(run.id, ()), *signalled))
 
 
 def why_not_kept(state: State, run: Run, cmd: RepairRun) -> Rejected | None:
@@ -125,12 +134,12 @@ def kept_progress(
 ) -> dict[JobId, Progress]:
     """Return the records of the unfinished tasks as the repair leaves them. Changes nothing."""
     state, run, found = draft.state, draft.run, dict[JobId, Progress]()
-    for name in _with_progress(state, run) if cmd.start_over else ():
+    for name in jobs_with_progress(state, run) if cmd.start_over else ():
         if name in again:
             before = progress_of(run, read_only(run.jobs)[name])
             before = before or Progress(Identity(b"", b"", b""), attempt=0)
             found[name] = replace(before, history={START_OVER: b""}, history_bytes=0)
-    if not cmd.keeps or run.inputs is None or state.version < Since.INHERITANCE:
+    if not (cmd.keeps or moved) or run.inputs is None or state.version < Since.INHERITANCE:
         return found
     for name, before in run.inputs.progress.items():
         job = read_only(run.jobs)[name]
@@ -139,7 +148,11 @@ def kept_progress(
             continue
         if cmd.keep_steps or cmd.old_code or name in moved:
             found[name] = replace(before, keeps_steps=True, keeps_calls=True)
-        elif (before.has_futures or has_steps(state, run, job)) and name not in draft.made:
+        elif (
+            cmd.keeps
+            and (before.has_futures or has_steps(state, run, job))
+            and name not in draft.made
+        ):
             found[name] = replace(before, keeps_calls=True)
             if gets_other_code(draft, job, before):
                 found[name].identity = replace(before.identity, declared=ANY_CODE)

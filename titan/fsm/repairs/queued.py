@@ -18,6 +18,7 @@ from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.state.model import Run, State, is_ready
 from titan.fsm.state.watched import read_only
 from titan.ids import Digest, JobId
+from titan.spec.version_gates import Since
 
 
 def movable(state: State, run: Run, cmd: RepairRun) -> list[JobId]:
@@ -27,9 +28,8 @@ def movable(state: State, run: Run, cmd: RepairRun) -> list[JobId]:
     call = next(iter(read_only(run.jobs).values()))
     if call.state is not JobState.PENDING or (cmd.jobs and call.id not in cmd.jobs):
         return []
-    has_progress = (
-        run.is_grown or run.suspended or has_steps(state, run, call) or run.id in state.checkpoints
-    )
+    loses_checkpoint = run.id in state.checkpoints and state.version < Since.KEPT_PROGRESS
+    has_progress = run.is_grown or run.suspended or has_steps(state, run, call) or loses_checkpoint
     spec = decode_spec(call)
     is_other = code.follows_run(run, call, spec) and code.bundle_of(run, spec) != cmd.code.bundle
     return [call.id] if is_other and not has_progress else []

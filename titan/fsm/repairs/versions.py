@@ -19,7 +19,7 @@ from titan.fsm.inputs import code, progress
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.mutations import new_code
 from titan.fsm.pipelines import handlers as pipelines
-from titan.fsm.results.callers import is_future
+from titan.fsm.results.callers import is_future, starts_over
 from titan.fsm.rules.job_kinds import asks_for_worker
 from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.state.model import Job, Run, State, inputs_of
@@ -60,11 +60,18 @@ class Replacement(NamedTuple):
 
 
 def upgrade(
-    state: State, run: Run, number: int, *, keep_completed: bool, moves_tasks: bool
+    state: State,
+    run: Run,
+    number: int,
+    *,
+    keep_completed: bool,
+    keeps_calls: bool,
+    moves_tasks: bool,
 ) -> InPlace | Replacement | Rejected | None:
     """How the run gets to that version; None if it is there. Changes nothing.
 
-    `moves_tasks`: waiting tasks take its code, so the run need not have ended.
+    `keeps_calls`: tasks are told to replay. `moves_tasks`: waiting tasks take its code, so the run need
+    not have ended.
     """
     if not run.pipeline:
         why = f"run {run.id} is not of a saved pipeline; give it new code with `titan rerun --code`"
@@ -89,7 +96,9 @@ def upgrade(
     )
     if isinstance(fresh, Rejected):
         return fresh
-    found = _in_place(state, run, version, fresh[0].run, keep_completed=keep_completed)
+    found = _in_place(
+        state, run, version, fresh[0].run, keep_completed=keep_completed, keeps_calls=keeps_calls
+    )
     if isinstance(found, InPlace) and not (moves_tasks or _changes_anything(run, found)):
         return None
     if is_waiting(run):
@@ -120,7 +129,13 @@ def _changes_anything(run: Run, found: InPlace) -> bool:
 
 
 def _in_place(
-    state: State, run: Run, version: PipelineVersion, fresh: Run, *, keep_completed: bool
+    state: State,
+    run: Run,
+    version: PipelineVersion,
+    fresh: Run,
+    *,
+    keep_completed: bool,
+    keeps_calls: bool,
 ) -> InPlace | str:
     """The change, or why it takes a new run. `fresh` is what a new one would be."""
     old = {job.id: job for job in submitted_jobs(state, run)}
@@ -153,6 +168,9 @@ def _in_place(
             else:
                 outdated |= _with_its_foreach(job)
     resumed = _unfinished_tasks(run, made) if keep_completed and edit.bundle != run.bundle else {}
+    if not keeps_calls:
+        jobs = read_only(run.jobs)
+        resumed = {name: None for name in resumed if not starts_over(state, run, jobs[name])}
     kept += [
         job.id
         for job in read_only(run.jobs).values()

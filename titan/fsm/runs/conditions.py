@@ -17,7 +17,7 @@ from typing import Any
 
 import msgspec
 
-from titan.api.states import JobState
+from titan.api.states import JobState, Mark
 from titan.fsm.expressions.filling import data_for, source_of
 from titan.fsm.files import artifacts
 from titan.fsm.graph import marks
@@ -26,6 +26,7 @@ from titan.fsm.jobs import cache, dependencies, foreach, lifecycle, recompute
 from titan.fsm.kernel import allowances
 from titan.fsm.kernel.handlers import Turn
 from titan.fsm.mutations import foreach_lists
+from titan.fsm.results import callers, tolerance
 from titan.fsm.rules.admission import demand_of
 from titan.fsm.rules.declared_versions import filling_rules, rules_of
 from titan.fsm.rules.retry_policy import decode_spec, policy_of
@@ -65,6 +66,10 @@ def ask(turn: Turn, key: tuple[str, ...]) -> None:
 
 
 def _go_on(turn: Turn, run: Run, job: Job, spec: JobSpec) -> None:
+    if (mark := marks.skipped(run).get(job.id)) is not None:
+        if not (sources.blocks(turn, run, job) or _follow_rerun(turn, run, job, spec)):
+            _skip_again(turn, run, job, mark)
+        return
     if job.features & Feature.DEPENDENCY:
         dependencies.look(turn, run, job)
         return
@@ -94,6 +99,15 @@ def _go_on(turn: Turn, run: Run, job: Job, spec: JobSpec) -> None:
     if not is_known:
         foreach.decide(turn, run, job, spec, _list(turn, run, spec))
     foreach.go_on(turn, run, job, spec)
+
+
+def _skip_again(turn: Turn, run: Run, job: Job, mark: Mark) -> None:
+    """End a reopened job that somebody has skipped, as the skip did."""
+    if mark.was:
+        run.marks[job.id] = mark
+        if callers.has_futures(run, job):
+            tolerance.tolerate_calls(turn, run, job)
+    _end(turn, run, job, to=JobState.SKIPPED, reason=marks.reason_of(mark))
 
 
 def _release(turn: Turn, run: Run, job: Job, spec: JobSpec) -> None:

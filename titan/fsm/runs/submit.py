@@ -20,14 +20,14 @@ from titan.fsm.expressions.filling import filled_labels
 from titan.fsm.files import blob_refs
 from titan.fsm.files import blob_refs as references
 from titan.fsm.gates import handlers as gates
+from titan.fsm.graph import marks, revisions
 from titan.fsm.graph import propagation as settling
-from titan.fsm.graph import revisions
 from titan.fsm.graph.validation import why_not_asked, why_not_graph
 from titan.fsm.inputs import added_jobs as added
 from titan.fsm.inputs import dated
 from titan.fsm.jobs import cache, cancel, edges, lifecycle, retention
 from titan.fsm.jobs import lifecycle as jobs
-from titan.fsm.jobs.attach import grow
+from titan.fsm.jobs.attach import grow, make_way
 from titan.fsm.jobs.bulk import tell_ready
 from titan.fsm.kernel import allowances, timers
 from titan.fsm.kernel.events import JobChanged, RunSubmitted
@@ -356,7 +356,10 @@ def _check_addition(
     authors.sign(run, made, authors.of_command(state, at, by=cmd.by))
     new, replaced = made[: len(asked.new)], made[len(asked.new) :]
     pad = pad or PendingJobs()
-    refusal = why_not_graph(new, known=ChainMap(pad.jobs, run.jobs) if pad.jobs else run.jobs)
+    if pad.jobs:  # They may depend on a removed job, so its ID is not free.
+        refusal = why_not_graph(new, known=ChainMap(pad.jobs, run.jobs))
+    else:
+        refusal = why_not_graph(new, known=run.jobs, free=marks.removed(run))
     if replaced and refusal is None:
         joining = pad.jobs | {job.id: job for job in new}
         refusal = _why_not_replace(run, pad.replaced + replaced, at, new=joining)
@@ -377,6 +380,7 @@ def apply_addition(
     run = turn.state.runs[cmd.run]
     revisions.note(turn.state, run, _grown(turn, run, cmd, count=len(new), again=again))
     _stop_replaced(turn, run, replaced)
+    make_way(turn, run, new)
     grow(turn.state, run, new)
     turn.events.extend(JobChanged(run.id, job.id, job.state) for job in new)
     run.is_grown = run.is_grown or any(job.added is not None for job in new)

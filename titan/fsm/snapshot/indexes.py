@@ -33,6 +33,7 @@ from titan.fsm.state import lookups
 from titan.fsm.state.features import UNKNOWN, features_of
 from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.packed import Form, FormRecord, index_calls, whole_runs
+from titan.fsm.tasks import signals
 from titan.ids import JobId
 from titan.spec.namespaces import qualified
 from titan.spec.version_gates import Since
@@ -103,12 +104,8 @@ def rebuild(state: State) -> None:
     _rebuild_budgets(state)
     state.over_jobs = sum(state.over.values()) + sum(state.under.values())
     state.claims = sum(len(lock.holders) + len(lock.waiters) for lock in state.locks.values())
-    state.mail_bytes = sum(
-        len(signal.payload)
-        for boxes in state.mail.values()
-        for box in boxes.values()
-        for signal in box
-    )
+    counted = (run for run in state.mail if signals.is_counted(state, run))
+    state.mail_bytes = sum(signals.bytes_of(state, run) for run in counted)
     state.pipelines_bytes = namespace_capacity.recount(state)
     state.next_notice = max(state.notices, default=0) + 1
     state.history_bytes = sum(history.size for history in state.histories.values())

@@ -8,9 +8,10 @@ import msgspec
 
 from titan.api.cache import BundleScan, ScanRequest
 from titan.api.calls import ItemBatch
+from titan.api.states import Mark
 from titan.fsm.state.sharing import UNTIL_GRANTED_MS
 from titan.ids import Digest, JobId, RunId
-from titan.spec.versions import Since8, Since9, Since11, Since12
+from titan.spec.versions import Since8, Since9, Since11, Since12, Since13
 
 BLOCKED_MS: Final = UNTIL_GRANTED_MS + 1  # `Job.not_before_ms` while an input is missing; no timer
 
@@ -43,6 +44,8 @@ class Progress(msgspec.Struct, array_like=True):
     keeps_steps: Since11[bool] = False  # in its next attempt, whatever its code and secrets are
     checks_replay: Since11[bool] = False  # it has kept them so, and must reach them all
     ignores_context: Since11[bool] = False  # that was still the same when it was rerun
+    arguments: Since13[bytes] = b""  # see `arguments_digest` in `inputs/identity.py`
+    recoded_ms: Since13[int] = 0  # when it last started afresh with new code, which outdates calls
 
 
 class Covered(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -82,6 +85,7 @@ class RunInputs(msgspec.Struct, kw_only=True, omit_defaults=True):
     woken: Since11[dict[JobId, None]] = {}  # cancelled tasks: see `tasks/cleanups.py`
     covered: Since12[dict[JobId, Covered]] = {}  # see `files/checkpoints.py`
     dropped: Since12[dict[JobId, None]] = {}  # cancelled calls that their program went on without
+    skipped: Since13[dict[JobId, Mark]] = {}  # see `graph/marks.py`
 
 
 class PendingScan(msgspec.Struct, array_like=True):

@@ -626,7 +626,7 @@ class State(msgspec.Struct, kw_only=True):
     ] = {}  # by namespace; no zeroes
     staged_bytes: int = 0  # the sizes of all stages
     claims: int = 0  # holders and waiters of all locks
-    mail_bytes: int = 0  # of all unread signals
+    mail_bytes: int = 0  # of the unread signals of unfinished runs
     # runs whose rollout has no verdict yet
     deploys: Annotated[dict[RunId, None], Table(DERIVED, BY_RUN)] = {}
     # workers that may still run ended attempts; see `replicas/unconfirmed.py`

@@ -108,7 +108,7 @@ class Checkpoint(msgspec.Struct, array_like=True):
     attempt: AttemptId
     taken_ms: int  # by the clock of the worker: orders what one attempt has published
     published_ms: int
-    expires_ms: int = 0  # once the job is over
+    expires_ms: int = 0  # once the job has completed
     ranks: Since8[dict[int, RankCheckpoint]] = {}  # the fields above are those of rank 0
 
     @property

@@ -2,26 +2,32 @@
 
 A task looks at the oldest signal of a name, its own or the run's, and takes it by an ack that is fenced
 like every effect of a task. Until then it stays where it is, so a job that runs again gets it again; an
-ack that is committed together with what the signal led to makes that happen once. What is unread when
-the run ends is dropped.
+ack that is committed together with what the signal led to makes that happen once.
+
+Unread signals outlast their run if it has work to rerun. `State.mail_bytes` then leaves them out, so that
+they block no others, and only the storage budget counts them, as it does steps.
 """
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from collections.abc import Iterable
+from typing import Any, Final, NamedTuple
 
 import msgspec
 
 from titan.api.coordination import AckSignal, SendSignal
+from titan.api.states import JobState
 from titan.fsm.coordination.effects import Draft, batchable
 from titan.fsm.graph import propagation
 from titan.fsm.kernel.events import MailChanged
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
+from titan.fsm.results.callers import has_completed
 from titan.fsm.results.outputs import asking
 from titan.fsm.results.run_state import is_over
-from titan.fsm.state.model import State
+from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import Signal
+from titan.fsm.state.watched import read_only
 from titan.ids import JobId, RunId
 from titan.limits import (
     MAIL_BYTES_MAX,
@@ -31,6 +37,9 @@ from titan.limits import (
     SIGNALS_PER_MAILBOX_MAX,
 )
 from titan.spec.messages import msg
+from titan.spec.version_gates import Since
+
+_UNFINISHED: Final = (JobState.FAILED, JobState.DEAD, JobState.CANCELLED)
 
 
 @handles(SendSignal)
@@ -159,14 +168,7 @@ def check_ack(draft: Draft, cmd: AckSignal) -> _Found | Rejected:
 
 def apply_ack(turn: Turn, _cmd: AckSignal, found: _Found) -> Any:
     """Take it."""
-    state = turn.state
-    boxes = state.mail[found.run]
-    boxes[found.whose].remove(found.signal)
-    if not boxes[found.whose]:
-        del boxes[found.whose]
-    if not boxes:
-        del state.mail[found.run]
-    state.mail_bytes -= len(found.signal.payload)
+    _remove(turn.state, found)
     turn.events.append(MailChanged(found.run, found.whose))
     return True
 
@@ -174,7 +176,80 @@ def apply_ack(turn: Turn, _cmd: AckSignal, found: _Found) -> Any:
 batchable(AckSignal, check=check_ack, apply=apply_ack)
 
 
-def run_is_over(state: State, run: RunId) -> None:
-    """Discard the unread signals of a finished run."""
-    for box in state.mail.pop(run, {}).values():
-        state.mail_bytes -= sum(len(signal.payload) for signal in box)
+def _remove(state: State, found: _Found) -> None:
+    boxes = state.mail[found.run]
+    boxes[found.whose].remove(found.signal)
+    if not boxes[found.whose]:
+        del boxes[found.whose]
+    if not boxes:
+        del state.mail[found.run]
+    if is_counted(state, found.run):
+        state.mail_bytes -= len(found.signal.payload)
+
+
+# --- keeping and discarding -----------------------------------------------------------------------
+
+
+def is_counted(state: State, run: RunId) -> bool:
+    """Return whether the run's signals count in `State.mail_bytes`."""
+    return run not in state.over and run not in state.under
+
+
+def unread(state: State, run: RunId, whose: Iterable[str] = ()) -> list[Signal]:
+    """Return the signals in these mailboxes of the run, by default in all of them."""
+    boxes = state.mail.get(run, {})
+    return [signal for name in whose or boxes for signal in boxes.get(name, ())]
+
+
+def bytes_of(state: State, run: RunId) -> int:
+    """Return the size of the run's unread payloads."""
+    return sum(len(signal.payload) for signal in unread(state, run))
+
+
+def has_unread(state: State, run: Run, job: Job) -> bool:
+    """Return whether a signal waits for the job or its run, and so is a part of the job's progress."""
+    boxes = state.mail.get(run.id, ())
+    return (job.id in boxes or "" in boxes) and state.version >= Since.KEPT_PROGRESS
+
+
+def outdated(state: State, run: Run, job: Job) -> list[_Found]:
+    """Return the signals that a job loses with its progress. Those that follow its rerun are for that.
+
+    The run's own signals may be for other jobs, so they go only if the whole run had ended without them.
+    """
+    ended_ms = max(run.reopened.get(job.id, 0), *(last.ended_ms for last in job.history[-1:]), 0)
+    until_ms = {job.id: state.now_ms + 1 if job.state.is_over else ended_ms}
+    if not has_completed(job):
+        whole = JobId("")
+        until_ms[whole] = state.now_ms + 1 if run.ended_ms else run.reopened.get(whole, 0)
+    return [
+        _Found(run.id, whose, signal)
+        for whose, before_ms in until_ms.items()
+        for signal in state.mail.get(run.id, {}).get(whose, ())
+        if signal.sent_ms < before_ms
+    ]
+
+
+def discard_outdated(turn: Turn, run: Run, job: Job) -> None:
+    """Discard the `outdated` signals of a job that has lost its progress."""
+    for found in outdated(turn.state, run, job):
+        _remove(turn.state, found)
+
+
+def run_is_over(state: State, run: Run) -> None:
+    """Discard the unread signals of a finished run, except those that a rerun may need."""
+    if run.id not in state.mail:
+        return
+    has_work_left = bool(run.marks) or any(one in run.counts for one in _UNFINISHED)
+    may_rerun = has_work_left and state.version >= Since.KEPT_PROGRESS
+    for whose, box in list(state.mail[run.id].items()):
+        job = read_only(run.jobs).get(JobId(whose))
+        if not may_rerun or (job is not None and job.state is JobState.COMPLETED):
+            for signal in list(box):
+                _remove(state, _Found(run.id, whose, signal))
+
+
+def run_is_forgotten(state: State, run: RunId) -> None:
+    """Discard the signals of a run that is no longer among the finished ones."""
+    state.mail_bytes -= bytes_of(state, run)
+    state.mail.pop(run, None)

@@ -419,15 +419,15 @@ class Runs(NounBase):
         instead. The run keeps its history.
 
         `code` is a project folder or pipeline file to upload as the run's new code. Completed jobs
-        keep their results; jobs without steps lose the checkpoints of other code, unless
-        `keep_steps` is set.
+        keep their results. A job that gets another command, arguments or variables keeps its progress
+        only with `keep_steps`.
 
         `latest` uses the saved pipeline's latest version, as `runs.repair` does. If the run cannot
         take that version, a warning names the new run that replaces it.
 
-        Unfinished jobs keep their steps, and suspended ones take the new code too. A job whose code does
-        not replay fails before its first new step. `old_code` then takes it back, and `start_over`
-        discards its steps, calls and checkpoint.
+        Unfinished jobs keep their steps, checkpoints and unread signals, and suspended ones take the new
+        code too. A job whose code does not replay fails before its first new step. `old_code` then
+        takes it back, and `start_over` discards all that it has.
         """
         return self._call(
             self._client._there().runs.rerun(
@@ -487,7 +487,7 @@ class Runs(NounBase):
         definition or code has changed; `keep_completed` keeps those whose definition has not.
         A failed task makes all of its calls again, unless `keep_completed` is set.
 
-        A run with recorded steps keeps those and all completed work, as if `keep_steps` were set, and its
+        A run with steps, checkpoints or unread signals keeps those and its completed jobs, and its
         suspended tasks take the new code too. See `runs.rerun` for `old_code` and `start_over`. With
         `clean_up`, suspended tasks that are cancelled run their compensations.
 

@@ -169,7 +169,7 @@ Keys, locks and signals:
   SIGNAL_BYTES_MAX: Signal payload
   SIGNALS_PER_MAILBOX_MAX: Unread signals per job or run
   MAILBOX_BYTES_MAX: Unread payloads per job or run
-  MAIL_BYTES_MAX: Unread payloads in the cluster
+  MAIL_BYTES_MAX: Unread payloads of all unfinished runs
 Schedules and triggers:
   SCHEDULES_MAX: Number of schedules
   CRONTAB_BYTES_MAX: Size of an imported crontab
@@ -406,7 +406,7 @@ Retention and storage:
   STOP_UNCONFIRMED_MS: Time before a worker goes offline in which a stopped replica counts as not confirmed stopped
   WORKER_FORGET_MS: Time a lost worker stays listed
   LOGS_KEPT: Logs kept per worker by default
-  CHECKPOINT_KEEP_MS: Checkpoint retention after a job ends
+  CHECKPOINT_KEEP_MS: Checkpoint retention after a job completes
   BLOB_LEASE_MS: Default retention of unreferenced uploads
   BLOB_LEASE_MS_MIN: Shortest retention of unreferenced uploads
   DISK_RESERVE_BYTES: Free disk below which a master rejects new data

@@ -41,7 +41,7 @@ export function JobActions({ job, isOutdated, act, onAgain }: Props) {
   }
   const alone = () => client.change("POST", `${own}/retry`).then(onAgain);
   const fromHere = () => client.change("POST", `${run}/changes`, { edits: [{ edit: "rerun", job: job.id }], by: name() }).then(onAgain);
-  const unlessStepsRepeat = () => preview(selection).then((found) => (found.steps > 0 || found.mayNeedStartOver ? setAsked("repair") : fromHere()));
+  const unlessStepsRepeat = () => preview(selection).then((found) => (found.losses !== "" || found.mayNeedStartOver ? setAsked("repair") : fromHere()));
   const askFromHere = () => preview(selection).then((found) => setAsked(found.mayNeedStartOver ? "repair" : "from here"));
   const dialog = asked === "repair" && <RepairDialog selection={selection} onDone={onAgain} onClose={() => setAsked("")} />;
   const repair = (
@@ -82,7 +82,7 @@ export function JobActions({ job, isOutdated, act, onAgain }: Props) {
       {(asked === "alone" || asked === "from here") && (
         <Confirm title={`Rerun ${job.id}?`} verb="Rerun" act={asked === "alone" ? alone : fromHere} onClose={() => setAsked("")}>
           Its output and artifacts are replaced. {asked === "alone" ? "Completed downstream jobs keep their results." : "So are those of all downstream jobs."}
-          {asked === "alone" ? <RepeatedSteps selection={selection}>{(steps) => `Up to ${steps} will run again.`}</RepeatedSteps> : <Effect selection={selection} action="rerun" />}
+          {asked === "alone" ? <RepeatedSteps selection={selection} /> : <Effect selection={selection} action="rerun" />}
         </Confirm>
       )}
     </>

@@ -13,6 +13,7 @@ import { Allowed } from "../ui/allowed";
 import { countOf, someOf } from "../ui/count";
 import { Dialog } from "../ui/dialog";
 import { useDryRun } from "../ui/dry-run";
+import { lossWords } from "./repeated-steps";
 
 type RepairView = components["schemas"]["RepairView"];
 type RunRepair = components["schemas"]["RunRepair"];
@@ -113,7 +114,7 @@ export function RepairDialog({ selection: chosen, action: first = "rerun", onClo
                 <input type="checkbox" checked={keeps} onChange={(event) => setKeeps(event.target.checked)} /> {latest ? "Keep completed jobs whose definition is unchanged, even if their code has changed" : "Keep the completed calls of tasks"}
               </label>
             )}
-            {action === "rerun" && (startsOver || known?.runs.some((run) => run.kept_steps) || known?.refused.some((run) => run.refused === "needs_new_run" || run.refused === "not_ready")) && (
+            {action === "rerun" && (startsOver || known?.runs.some((run) => run.kept_steps || run.kept_checkpoints || run.kept_signals) || known?.refused.some((run) => run.refused === "needs_new_run" || run.refused === "not_ready")) && (
               <label className="check">
                 <input type="checkbox" checked={startsOver} onChange={(event) => setStartsOver(event.target.checked)} /> Start over, and repeat recorded steps
               </label>
@@ -186,7 +187,8 @@ function Preview({ view }: { readonly view: RepairView }) {
 
 function effect(run: RunRepair, action: Action): string {
   const newer = run.newer_success ? ` Warning: run ${run.newer_success} has succeeded for a newer event, and this may overwrite it.` : "";
-  const repeats = run.repeated_steps ? ` Warning: ${countOf(run.repeated_steps, "recorded step")} will run again.` : "";
+  const losses = lossWords([run]);
+  const repeats = losses && ` Warning: ${losses}`;
   if (run.new_run) return `A new run of version ${run.version} replaces it, because ${run.why}.${repeats}${newer}`;
   const parts = [`${VERBS[action]}: ${someOf(run.jobs, run.job_count)}`];
   if (run.following_count) parts.push(`Then run: ${someOf(run.following, run.following_count)}`);
@@ -194,5 +196,7 @@ function effect(run: RunRepair, action: Action): string {
   if (run.repeated_calls) parts.push(`Repeat completed calls: ${run.repeated_calls}`);
   if (run.kept_count) parts.push(`Keep older results: ${someOf(run.kept, run.kept_count)}`);
   if (run.kept_steps) parts.push(`Keep recorded steps: ${run.kept_steps}`);
+  if (run.kept_checkpoints) parts.push(`Keep checkpoints: ${run.kept_checkpoints}`);
+  if (run.kept_signals) parts.push(`Keep unread signals: ${run.kept_signals}`);
   return `${parts.join(". ")}.${repeats}${newer}`;
 }

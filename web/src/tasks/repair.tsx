@@ -3,10 +3,10 @@
 import { useState } from "react";
 import type { Page, RepairView, RunView } from "../api/types";
 import { name as whoIsHere } from "../api/who";
+import { lossWords } from "../run/repeated-steps";
 import { useLive } from "../state/live";
 import { useAct } from "../ui/act";
 import { BatchProgress, useBatches } from "../ui/batches";
-import { countOf } from "../ui/count";
 import { Dialog } from "../ui/dialog";
 import { useDryRun } from "../ui/dry-run";
 import { Labelled } from "../ui/labelled";
@@ -50,7 +50,7 @@ export function CallsRepair({ selection, onClose }: { readonly selection: Calls;
     return { changed: view.runs.length, leftOut: unchangedIn(view) };
   });
   const { act, hasBegun } = work;
-  const repeated = plan?.runs.reduce((sum, run) => sum + (run.repeated_steps ?? 0), 0) ?? 0;
+  const losses = lossWords(plan?.runs ?? []);
   const choices = Object.entries(CHOICES).filter(([, { action }]) => selection.failure === undefined || action === "rerun");
   return (
     <Dialog title={selection.failure === undefined ? `Repair calls of ${selection.task}` : "Rerun this group of failures"} onClose={onClose}>
@@ -65,7 +65,7 @@ export function CallsRepair({ selection, onClose }: { readonly selection: Calls;
             <input type="checkbox" checked={startsOver} disabled={hasBegun} onChange={(event) => setStartsOver(event.target.checked)} /> Start over, and repeat recorded steps
           </label>
         )}
-        {repeated > 0 && <p className="problem">This repeats {countOf(repeated, "recorded step")}.</p>}
+        {losses !== "" && <p className="problem">{losses}</p>}
         {code && newest && <p>The code is that of {code}, which {newest.owner} submitted on {dateTime(newest.created_ms)}.</p>}
         {plan === null ? problem === "" && <p role="status">Counting…</p> : <BatchProgress of={work} noun="call" leftOut={unchangedIn(plan)} />}
         {[problem, lookup.problem, act.problem, plan?.incomplete].filter(Boolean).map((text) => <p key={text} className="problem">{text}</p>)}

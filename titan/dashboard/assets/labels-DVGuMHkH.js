@@ -1,1 +1,0 @@
-import{At as e,Bn as t,Fn as n,jt as r}from"./index-COPqxsDx.js";var i=n();function a({labels:n}){let a=Object.entries(n).map(([t,n])=>e(t,n));return a.length===0?null:i.jsx(`span`,{className:`tags`,role:`group`,"aria-label":`Labels`,children:a.sort().map(e=>i.jsx(t,{className:`tag`,href:r({filter:e}),title:`Runs with ${e}`,children:e},e))})}export{a as t};
