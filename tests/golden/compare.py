@@ -31,7 +31,7 @@ import sys, msgpack
 from titan.fsm.machine import Machine
 
 def sections(machine):
-    return [msgpack.unpackb(block, strict_map_key=False) for block in machine.freeze()]
+    return [msgpack.unpackb(block, strict_map_key=False, use_list=False) for block in machine.freeze()]
 
 def differs(case):
     machine, other = Machine(), Machine()
