@@ -102,6 +102,13 @@ def test_a_task_that_has_started_over_needs_a_new_reason_to_replay(machine):
         assert task.starts().first_attempt == number
 
 
+def test_a_wait_below_a_task_makes_its_automatic_retry_replay(machine):
+    task = Task(machine)
+    machine.do(WAIT, attempt=machine.assign(task.run, "call"))
+    task.fails()
+    assert task.starts().first_attempt == 1
+
+
 def test_a_wait_of_a_call_that_is_being_replaced_does_not_concern_its_task(machine):
     task = Task(machine)
     call = machine.assign(task.run, "call")
