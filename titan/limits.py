@@ -124,10 +124,8 @@ CATCH_UP_WAIT_S: Final = 10.0  # that a new step waits for a replay that makes n
 CATCH_UP_REST_S: Final = 0.2  # for concurrent code to get the result of its last recorded step
 CATCH_UP_POLL_S: Final = 0.02  # the replay may be in another thread or event loop
 STEPS_BYTES_PER_JOB_MAX: Final = 4 * MIB  # of their values in state; large ones are blobs
-HISTORY_BYTES_MAX: Final = 8 * MIB  # of a task's observations and effects, about 30 bytes each
-STEP_INPUT_DIGESTS_MAX: Final = 250_000  # of objects in steps' large inputs, about 400 bytes each
-OTHER_PYTHON_TIMEOUT_S: Final = 30.0  # for compiling one file, to find the records of its lambdas
-OTHER_PYTHON_ANSWERS_KEPT: Final = 64  # such files, by each process; a task has steps in a few
+HISTORY_BYTES_MAX: Final = 8 * MIB  # of a task's observations and effects, about 40 bytes each
+HISTORY_ENTRIES_DUE_MAX: Final = 1000  # that wait for a task's first record, which carries them all
 DECLARED_FILES_BYTES_MAX: Final = 256 * MIB  # of a path in `files`, which is recorded from memory
 REPLAYED_ORDER_WAIT_S: Final = 2.0  # how long a replay holds an await back while nothing else moves
 STEP_PREVIEW_BYTES_MAX: Final = 1024  # of its input and of its result, as shown to people
@@ -137,11 +135,6 @@ STEP_MESSAGES_BYTES_MAX: Final = 64 * KIB  # of one step's messages, which count
 APPROVAL_REQUEST_BYTES_MAX: Final = (
     16 * KIB
 )  # of an action with its arguments, which a person reads
-OPAQUE_INPUT_PARTS_MAX: Final = 5000  # compared in one attribute of a library object: about 20 ms
-OPAQUE_INPUT_BYTES_MAX: Final = 32 * MIB  # of the text and data in it, as in a mail's attachments
-OPAQUE_REREAD_PARTS_MAX: Final = 1000  # in a library object that is read again for each step
-OPAQUE_REREAD_BYTES_MAX: Final = 2 * MIB  # of the text and data in such an object
-OPAQUE_INPUTS_PINNED_MAX: Final = 16  # such objects without weak references that are kept alive
 STEP_TEXT_BYTES_MAX: Final = 1024  # of its name, key and function
 ATTEMPT_HISTORY_MAX: Final = 16  # ended attempts kept per job, newest last
 NODES_MAX: Final = 256  # ranks of one job: one entry opens or closes all of them

@@ -275,11 +275,11 @@ async def test_a_detached_task_that_was_sent_by_value_can_start_over(tmp_path, o
         assert await site.completes("sent") == [f"first {OLD}", f"first {OLD}", f"then {OLD}"]
 
 
-# Whatever makes this release refuse the records, the previous one does not know of it.
+# These steps differ only in their closures, which the previous release has compared.
 REFUSES = f"""
-from titan.api import old_records
-if __version__ == "{NEW}":
-    old_records.has_old_entries = lambda history: True
+from concurrent.futures import ThreadPoolExecutor
+with ThreadPoolExecutor(2) as pool:
+    assert list(pool.map(lambda n: step("square", lambda: n * n), (2, 3))) == [4, 9]
 {RESUMED["plain"]}
 """
 
@@ -307,12 +307,8 @@ async def test_the_previous_release_finishes_a_task_that_this_one_refuses(tmp_pa
         assert await site.completes("refused") == [f"first {LATEST}", f"then {LATEST}"]
 
 
-WITH_PLAIN_KEYS = f"""
+WITH_PLAIN_KEYS = """
 step("first", effect, "first")
-if __version__ == "{NEW}":
-    from titan.api.steps import PLAIN_KEYS, RecordStep
-    note = RecordStep(key="", name="", work="", history={{PLAIN_KEYS: b""}})
-    current()._call(current()._there()._write(note))
 wait()
 step("then", effect, "then")
 wait("last")

@@ -1,4 +1,4 @@
-"""Which futures a later attempt of a task reuses: its result is that of the function run anew."""
+"""Which calls a later attempt of a task reuses: none if it starts afresh, and all if it replays."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from titan.sdk import AsyncClient, TitanJob
 pytestmark = pytest.mark.cluster
 
 FLOWS = """
-import asyncio, concurrent.futures, contextlib, itertools, logging, os, time
+import asyncio, concurrent.futures, contextlib, itertools, os, queue, time
 from pathlib import Path
 from unittest import mock
 from titan.errors import TimedOut
 from titan.integrations.futures import TitanExecutor
-from titan.sdk import TitanClient, current, pipeline, step, task
+from titan.sdk import TitanClient, as_completed, current, pipeline, step, task, wait
 from titan.sdk.session import ClientCore
 
 def place(name):
@@ -53,74 +53,30 @@ def count(name, fails=False):
         file.write("x")
     assert not (fails and once(name + "-failed"))
 
-def resumes():
-    "As a task with a checkpoint does, which may take another path."
-    current()._resumes_own_state()
-    step("replays", int)
-
-def polled(future):
-    while not future.done():
-        pass
-
-async def awaited(future):
-    await future
-
-WAYS = {
-    "map": lambda text: write.map([text]).result(),
-    "later-map": lambda text: write.map(task(list).submit([text]))[0].result(),
-    "part": lambda text: write.submit(text)[0].result(),
-    "wait": lambda text: concurrent.futures.wait([write.submit(text)]),
-    "as_completed": lambda text: list(concurrent.futures.as_completed(write.map([text]))),
-    "done": lambda text: polled(write.submit(text)),
-    "await": lambda text: asyncio.run(awaited(write.submit(text))),
-    "handle": lambda text: TitanClient().submit(write, text).result(),
-}
-
-@task(retries=2)
-def changed(way: str):
-    "The second attempt loads other rows, and a third the same."
-    number = current().number
-    resumes()
-    count.submit("before").result()
-    read.submit(write.submit("other", "other")).result()
-    WAYS[way]("old" if number == 1 else "new")
-    count.options(after=[]).submit("independent")
-    count.submit("behind").result()
-    found = read.submit().result()
-    assert number == (3 if way == "map" else 2)
-    return [found, *(len(read([one])) for one in ("before", "independent", "behind"))]
-
 @task(retries=1)
 def kept(way: str):
-    number, logged = current().number, []
-    logging.getLogger("titan.common.user_log").filters = [logged.append]
+    number = current().number
     submit = TitanExecutor().submit if way == "executor" else TitanClient().submit
     submit(write, "new" if number == 2 and way != "same" else "old").result()
     submit(count, "behind").result()
     assert number == 2
-    return [len(read(["behind"])), len(logged)]
+    return len(read(["behind"]))
 
 @task(retries=1)
-def others(way: str):
-    client, text = TitanClient(), "new" if current().number == 2 else "old"
-    resumes()
-    client.submit(count, "before").result()
-    with pipeline("built-early") as graph:
-        node = read(names())
-    if way == "block":
-        with TitanExecutor() as executor:
-            executor.submit(write, text)
-    elif way == "done":
-        polled(client.submit(write, text))
+def behind(way: str):
+    "The calls that follow a repeated call, a direct call or an unfinished step have completed."
+    step("replays", int)
+    failing = count.submit("repeated", fails=way == "call")
+    if way == "direct":
+        write("")
+    if way == "step":
+        step("finished", lambda: count.submit("behind").result())
+        step("unfinished", lambda: (count.submit("behind").result(), fails_once.__wrapped__("")))
     else:
-        write.submit(text).result()
-    client.submit(count.options(after=[]), "independent").result()
-    if way == "graph":
-        found = graph.submit().result(node)
-    else:
-        found = (TitanExecutor() if way == "executor" else client).submit(read).result()
-    assert text == "new"
-    return [found, *(len(read([one])) for one in ("before", "independent"))]
+        count.submit("behind").result()
+    failing.result()
+    assert current().number == 2
+    return len(read(["behind"]))
 
 @task(retries=1)
 def teardown(way: str):
@@ -141,7 +97,7 @@ def teardown(way: str):
             clear.submit(staged).result()
 
 def load():
-    place("table").write_text("")
+    step("empty", place("table").write_text, "")
     insert.submit("1").result()
     insert.submit(fails_once.submit("2")).result()
 
@@ -196,7 +152,10 @@ def refunds(way: str):
     try:
         step("deposit", fails_once.__wrapped__, "")
     except AssertionError:
-        step("refund", undoes="withdraw")(int) if way == "step" else write("refund")
+        if way == "step":
+            step("refund", undoes="withdraw")(int)
+        else:
+            write.options(detach=way == "detached").submit("refund").result()
         raise
 
 def effect(name):
@@ -205,9 +164,9 @@ def effect(name):
     return name
 
 @task
-def quote(name):
+def quote(name, ledger):
     "The slow one ends once the task has made its choice."
-    while name == "slow" and not place("ledger").exists():
+    while name == "slow" and not ledger.exists():
         time.sleep(0.05)
     return name
 
@@ -237,7 +196,13 @@ async def async_timed(slow, fast):
         return "fast"
 
 def waited(*futures, **how):
-    return max(["fast", *(one.result() for one in concurrent.futures.wait(futures, **how).done)])
+    return max(["fast", *(one.result() for one in wait(futures, **how).done)])
+
+def called_back(*both):
+    ready = queue.SimpleQueue()
+    for one in both:
+        one.add_done_callback(ready.put)
+    return ready.get().result()
 
 RACES = {
     "timeout": timed,
@@ -245,7 +210,12 @@ RACES = {
     "done": lambda slow, fast: "slow" if slow.done() else "fast",
     "first": lambda *both: waited(*both, return_when="FIRST_COMPLETED"),
     "wait": lambda *both: waited(*both, timeout=0.1),
-    "as_completed": lambda *both: next(concurrent.futures.as_completed(both)).result(),
+    "as_completed": lambda *both: next(as_completed(both)).result(),
+    "standard-first": lambda *both: concurrent.futures.wait(both, None, "FIRST_COMPLETED") and "fast",
+    "standard-wait": lambda *both: concurrent.futures.wait(both, 0.1) and "fast",
+    "standard-all": lambda slow, fast: concurrent.futures.wait([fast]) and "fast",
+    "standard-as_completed": lambda *both: next(concurrent.futures.as_completed(both)).result(),
+    "callbacks": called_back,
     "async-first": lambda *both: asyncio.run(async_first(*both)),
     "async-wait": lambda *both: asyncio.run(async_wait(*both)),
     "async-timeout": lambda *both: asyncio.run(async_timed(*both)),
@@ -256,10 +226,15 @@ RACES = {
 @task(retries=1)
 def races(way: str):
     "Everything has ended when it is replayed, and would give another answer."
-    race, acts, stops = way.split()
+    race, acts, stops, *detached = way.split()
     step("replays", int)
-    both = quote.submit("slow"), quote.submit("fast")
+    both = [quote.options(detach=bool(detached)).submit(name, place("ledger")) for name in ("slow", "fast")]
     choice = RACES[race](*both)
+    if acts.startswith("refused"):
+        try:
+            step("buy", effect, choice) if acts == "refused" else task(effect).submit(choice)
+        except Exception as error:
+            effect(error.reason)
     if acts == "step":
         step("buy", effect, choice)
     elif acts == "call":
@@ -272,7 +247,7 @@ def races(way: str):
     if stops == "suspend":
         current().suspend_after(0)
         current().sleep(3)
-    elif once("killed"):
+    elif stops == "kill" and once("killed"):
         os.kill(os.getpid(), 9)
     return [choice, read.__wrapped__(["ledger"]), current().number]
 
@@ -283,7 +258,7 @@ def undoes_own_error(way: str):
         fails_once.__wrapped__("")
     except AssertionError:
         refund = step("refund", undoes="withdraw")
-        write("refund") if way == "direct" else refund(os.kill, os.getpid(), 9)
+        write.submit("refund").result() if way == "call" else refund(os.kill, os.getpid(), 9)
         os.kill(os.getpid(), 9)
 
 @contextlib.contextmanager
@@ -407,17 +382,6 @@ def step_races(way: str):
         os.kill(os.getpid(), 9)
     return [choice, read.__wrapped__(["ledger"])]
 
-@task(retries=1, isolated=True)
-def undoes_kept(way: str):
-    count.options(after=[]).submit("car").result()
-    try:
-        count.options(after=[]).submit(f"flight-{way}", fails=True).result()
-    except AssertionError:
-        (count.options(after=[]) if "kept" in way else count).submit("undo").result()
-        if "killed" in way:
-            os.kill(os.getpid(), 9)
-        raise
-
 @task
 def yields():
     yield "a"
@@ -490,17 +454,13 @@ def insert(row, waits=False):
 
 EMPTIES = {
     "step": lambda: step("empty", write.__wrapped__, ""),
-    "step-and-direct": lambda: (step("replays", int), write("")),
     "own": lambda: place("table").write_text(""),
     "submit": lambda: write.submit("").result(),
-    "suspends": lambda: write(""),
 }
 
 @task(retries=1)
 def loads(way: str):
     number = current().number
-    if way == "suspends":
-        current().suspend_after(0)
     count.submit("before").result()
     count.options(after=[]).submit("independent").result()
     EMPTIES.get(way, EMPTIES["own"])()
@@ -514,9 +474,7 @@ def loads(way: str):
             time.sleep(0.05)
         os.kill(os.getpid(), 9)
     third.result()
-    if way == "suspends":
-        current().sleep(3)
-    assert number > 1 or way == "suspends"
+    assert number > 1
     return [place("table").read_text(), len(read(["before"])), len(read(["independent"])), number]
 
 @task
@@ -588,7 +546,6 @@ def etl(way: str):
     publish.submit(cleaned.submit() if "nested" in way else cleaned.__wrapped__()).result()
     return [read(), len(read(["row-1"])), len(read(["charge"]))]
 """
-WAYS = ("map", "later-map", "part", "wait", "as_completed", "done", "await", "handle")
 
 
 @pytest.fixture
@@ -616,18 +573,12 @@ async def start(shared, monkeypatch, tmp_path):
         yield outputs
 
 
-async def test_calls_run_again_behind_a_call_that_is_newer(start):
-    found = await start("changed", *WAYS)
-    assert dict(zip(WAYS, found, strict=True)) == {way: ["new", 1, 1, 2] for way in WAYS}
-
-
-async def test_the_other_ways_run_again_too(start):
-    ways = ("client", "executor", "graph", "block", "done")
-    assert await start("others", *ways) == [["new", 1, 1]] * len(ways)
+async def test_a_replay_repeats_no_completed_call_whatever_precedes_it(start):
+    assert await start("behind", "call", "direct", "step") == [1, 1, 2]
 
 
 @pytest.mark.usefixtures("start")
-async def test_a_program_without_futures_repeats_no_call_but_warns_of_an_outdated_one(tmp_path):
+async def test_a_program_without_futures_repeats_no_call(tmp_path):
     code = (
         "from flows import *\n"
         "print(TitanClient().map(kept, ['same']), *(TitanClient().submit(kept, way).result()"
@@ -636,13 +587,15 @@ async def test_a_program_without_futures_repeats_no_call_but_warns_of_an_outdate
     made = await asyncio.create_subprocess_exec(
         sys.executable, "-c", code, cwd=tmp_path / "project", stdout=asyncio.subprocess.PIPE
     )
-    assert (await made.communicate())[0] == b"[[1, 0]] [1, 1] [1, 1]\n"
+    assert (await made.communicate())[0] == b"[1] 1 1\n"
 
 
-async def test_a_task_that_cleaned_up_starts_over_unless_it_has_other_steps(start):
+async def test_a_task_that_cleaned_up_starts_afresh_or_keeps_its_error(start):
     expected = {
-        **dict.fromkeys(("call", "own", "in-step", "own in-step"), "rows"),
-        **dict.fromkeys(("steps", "steps own", "steps read-step in-step"), "FAILED"),
+        **dict.fromkeys(("call", "own"), "rows"),
+        **dict.fromkeys(
+            ("in-step", "steps", "steps read-step", "steps read-step in-step"), "FAILED"
+        ),
     }
     assert dict(zip(expected, await start("teardown", *expected), strict=True)) == expected
 
@@ -653,9 +606,12 @@ async def test_steps_and_calls_of_a_replay_fit_together(start):
 
 async def test_a_replay_repeats_no_item_undoes_no_refund_and_loses_no_failure(start):
     plain = map(start, ("chained", "forgets", "side_by_side", "tolerates"))
-    undoing = (start(name, "step", "direct") for name in ("refunds", "undoes_own_error"))
+    undoing = (
+        start("refunds", "step", "call", "detached"),
+        start("undoes_own_error", "step", "call"),
+    )
     found = await asyncio.gather(*plain, *undoing)
-    assert found == [[len("1020")], [2], [[2, 1]], [[False, True]], *[["FAILED"] * 2] * 2]
+    assert found == [[len("1020")], [2], [[2, 1]], [[False, True]], ["FAILED"] * 3, ["FAILED"] * 2]
 
 
 async def test_a_replay_observes_what_the_earlier_attempt_did_or_fails(start):
@@ -669,6 +625,21 @@ async def test_a_replay_observes_what_the_earlier_attempt_did_or_fails(start):
         **dict.fromkeys(("own step kill", "own call kill", "own maybe kill"), "FAILED"),
     }
     assert dict(zip(expected, await start("races", *expected), strict=True)) == expected
+
+
+async def test_so_it_does_with_detached_calls_and_with_a_standard_wait_for_all(start):
+    races = "timeout", "done", "first", "as_completed"
+    ways = *(f"{race} step kill detached" for race in races), "standard-all step kill"
+    for way in ways:  # The slow calls of several runs would take all slots.
+        assert await start("races", way) == [["fast", "fast ", 2]], way
+
+
+async def test_an_order_that_is_not_recorded_is_refused_in_the_first_attempt(start, tmp_path):
+    races = "standard-first", "standard-wait", "standard-as_completed", "callbacks"
+    ways = *(f"{race} refused none" for race in races), "standard-first refused-call none"
+    assert await start("races", *ways) == ["FAILED"] * len(ways)
+    ledgers = [one.read_text() for one in tmp_path.glob("*-ledger")]
+    assert ledgers == ["unrecorded_order "] * len(ways)
 
 
 STEP_RACES = ("first", "shielded", "cancelled", "threads", "streams", "signals", "undone")
@@ -698,20 +669,13 @@ async def test_so_does_a_script_but_it_retries_a_raised_error_that_no_compensati
     assert dict(zip(expected, found, strict=True)) == expected
 
 
-async def test_a_task_that_may_have_undone_independent_calls_is_not_repeated(start, tmp_path):
-    ways = ("raises", "killed", "kept-raises", "kept-killed")
-    assert await start("undoes_kept", *ways) == ["FAILED"] * len(ways)
-    effects = [one for way in ways for one in tmp_path.glob(f"*-flight-{way}")]
-    assert [one.read_text() for one in (*effects, *tmp_path.glob("*-undo"))] == ["x"] * 8
-
-
 async def test_the_future_of_a_generator_gives_the_items_before_its_error(start):
     assert await start("reads_until_error") == [["a", "A"]]
 
 
 async def test_an_independent_call_is_known_by_the_values_of_its_futures(start):
     found = await asyncio.gather(start("pays", "one", "map"), start("pays_below", "kept", "anew"))
-    assert found == [[1, 1], [1, "FAILED"]]
+    assert found == [[1, 1], [1, 2]]
 
 
 @pytest.mark.usefixtures("start")
@@ -754,8 +718,7 @@ async def test_a_killed_task_finds_the_failure_that_it_had_handled(start):
 async def test_a_retried_task_makes_its_calls_anew_unless_it_has_steps(start):
     expected = {  # the table, how often a call and an independent one ran, and the last attempt
         **dict.fromkeys(("own", "submit", "killed"), ["123", 2, 1, 2]),  # noqa: RUF024
-        **dict.fromkeys(("step", "step-and-direct"), ["123", 1, 1, 2]),  # noqa: RUF024
-        "suspends": ["123", 1, 1, 1],
+        "step": ["123", 1, 1, 2],
     }
     assert dict(zip(expected, await start("loads", *expected), strict=True)) == expected
 

@@ -10,7 +10,6 @@ import sys
 import pytest
 
 from tests.cluster.cluster import titan
-from tests.cluster.test_python_versions import minor_of
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
@@ -20,16 +19,13 @@ import asyncio, dataclasses, datetime, decimal, enum, os, pathlib, sys, uuid
 from concurrent.futures import ThreadPoolExecutor
 from titan.calls import by_value
 from titan.sdk import step
-from titan.sdk.task import history, used_pythons
+from titan.sdk.task import call_entries
 
 IS_FIRST = sys.flags.bytes_warning
 IS_REAL = "stand-in" not in sys.argv  # A worker would refuse code with a false version.
 RATE, EFFECTS = 3, os.environ["EFFECTS"]
 if sys.flags.optimize:
-    used_pythons.VERSION, by_value.INVOKE = "3.11", "a call of cpython 3.11"
-if IS_FIRST and "unrecorded" in sys.argv:  # as 0.6.0
-    used_pythons.UsedPythons.note_own = lambda _: None
-    history.scripts.new_tag = str
+    call_entries._OWN_PYTHON, by_value.INVOKE = "python of calls 3.11", "a call of cpython 3.11"
 
 class Size(enum.Enum):
     LARGE = 1
@@ -60,9 +56,6 @@ def greet(person):
 
 def values():
     found = [step("price", lambda: effect(item * RATE, __debug__)) for item in (1, 2, 2)]
-    left, right = lambda: effect("left", __debug__), lambda: effect("right", __debug__)
-    sides = [step("side", one) for one in ((left, right) if IS_FIRST else (right, left))]
-    found += sorted(sides) + [sides[0]]
     found += [step("sum", lambda: effect(sum(n for n in range(5) if n in {1, 4}), __debug__))]
     found += [step("argument", apply, lambda n: effect(n * 10, __debug__))]
     found += [step("named", greet, {"name": "Ann"})]
@@ -97,17 +90,6 @@ def awaited():
     stop()
     return found
 
-def loop():
-    for n in 1, 2:
-        step("send", lambda: effect(n, __debug__))
-    stop()
-
-def threads():
-    with ThreadPoolExecutor(2) as pool:
-        found = list(pool.map(lambda n: step("send", lambda: effect(n, __debug__)), (1, 2)))
-    stop()
-    return found
-
 def in_threads(submit):
     step("begin", int)
     with ThreadPoolExecutor(2) as pool:
@@ -121,19 +103,28 @@ def calls():
     return in_threads(lambda value: record.submit(value, EFFECTS)) + [record.submit("b", EFFECTS).result()]
 
 def code():
-    from work import record
-    argument = (lambda: 1) if IS_REAL else __debug__
+    from work import Marker, record
+    argument = (lambda: 1) if IS_REAL else Marker(__debug__)
     return in_threads(lambda value: record.submit(value, EFFECTS, argument))
 
-def changed():
-    amount = 1 if IS_FIRST else 2
-    step("pay", lambda: effect(amount, __debug__))
+def sequential():
+    from work import Marker, record
+    step("begin", int)
+    code = (lambda: 1) if IS_REAL else Marker(__debug__)
+    found = [record.submit(value, EFFECTS, code).result() for value in "aab"]
+    record.options(detach=True).submit("mail", EFFECTS, code).result()
     stop()
+    return found
 
 print("result:", globals()[sys.argv[1]]())
 """
 WORK = """
 from titan.sdk import task
+
+class Marker:
+    "Like a lambda, it is no data, and pickles differently on the stand-in."
+    def __init__(self, value):
+        self.value = value
 
 @task
 def record(value, effects, *_):
@@ -146,22 +137,14 @@ def record(value, effects, *_):
 @pytest.fixture(params=EARLIER, ids=map(str, range(len(EARLIER))))
 def run(request, shared, tmp_path, monkeypatch):
     monkeypatch.setenv("TITAN_MASTERS", shared.addresses[0])
-    project, programs, shims = tmp_path / "project", tmp_path / "bin", tmp_path / "shims"
-    effects = tmp_path / "effects"
-    for folder in project, programs, shims:
-        folder.mkdir()
+    project, effects = tmp_path / "project", tmp_path / "effects"
+    project.mkdir()
     (project / "main.py").write_text(PROGRAM)
     (project / "work.py").write_text(WORK)
-    version = "python3.11" if "-O" in request.param else f"python3.{minor_of(request.param)}"
-    for folder, command in (programs, request.param), (shims, "/bin/false"):
-        (folder / version).write_text(f'#!/bin/sh\nexec {command} "$@"\n')
-        (folder / version).chmod(0o755)
 
-    async def outcome(case, *, is_kept=True):
+    async def outcome(case):
         case += " stand-in" if "-O" in request.param else ""
-        path = f"{shims}:{programs}" if is_kept else shims
-        first = f"{programs}/{version} -b main.py {case}"
-        later = f"PATH={path} {sys.executable} main.py {case}"
+        first, later = f"{request.param} -b main.py {case}", f"{sys.executable} main.py {case}"
         command = f"if [ -e {effects} ]; then {later}; else {first}; fi"
         options = "--detach", "--retries", "1", "--env", f"EFFECTS={effects}"
         code, out, err = await titan("run", *options, "--", "sh", "-c", command, cwd=project)
@@ -180,17 +163,16 @@ def run(request, shared, tmp_path, monkeypatch):
     [
         (
             "values",
-            [3, 6, 6, "left", "right", "right", 5, 20, "hello Ann", 1, "new"],
-            ["1", "20", "3", "5", "6", "6", "hello Ann", "left", "new", "right"],
+            [3, 6, 6, 5, 20, "hello Ann", 1, "new"],
+            ["1", "20", "3", "5", "6", "6", "hello Ann", "new"],
         ),
         ("nested", "paid", ["paid"]),
-        ("nested unrecorded", "paid", ["paid"]),
         ("caught", "handled", ["0", "refunded"]),
         ("awaited", [-1, -2], ["-1", "-2"]),
         ("calls", ["a", "b", "b", "b"], ["a", "b", "b", "b"]),
-        ("calls unrecorded", ["a", "b", "b", "b"], ["a", "b", "b", "b"]),
+        ("sequential", ["a", "a", "b"], ["a", "a", "b", "mail"]),
     ],
-    ids=["values", "nested", "unrecorded", "caught", "awaited", "calls", "unrecorded-calls"],
+    ids=["values", "nested", "caught", "awaited", "calls", "sequential"],
 )
 async def test_each_step_and_call_finds_its_own_record(run, case, result, effects):
     state, done, log = await run(case)
@@ -198,25 +180,7 @@ async def test_each_step_and_call_finds_its_own_record(run, case, result, effect
     assert f"result: {result}\n" in log
 
 
-async def test_a_lambda_with_other_values_gets_no_record(run):
-    state, done, log = await run("changed")
-    assert (state, done) == ("FAILED", ["1"])
-    assert "cannot be replayed" in log
-
-
-@pytest.mark.parametrize(
-    ("case", "effects", "cause"),
-    [
-        ("nested", ["paid"], "with lambdas on Python 3.1"),
-        ("code", ["a", "b", "b"], "calls of this task on Python 3.1"),
-        ("loop unrecorded", ["1", "2"], "the version of Python"),
-        ("threads unrecorded", ["1", "2"], "the version of Python"),
-    ],
-    ids=["nested", "code", "loop", "threads"],
-)
-async def test_without_the_earlier_python_the_task_fails_before_any_effect(
-    run, case, effects, cause
-):
-    state, done, log = await run(case, is_kept=False)
-    assert (state, done) == ("FAILED", effects), log
-    assert cause in log
+async def test_concurrent_calls_with_code_among_their_arguments_fail_before_any_runs_again(run):
+    state, done, log = await run("code")
+    assert (state, done) == ("FAILED", ["a", "b", "b"]), log
+    assert "on another version of Python" in log

@@ -4,10 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
-import io
-import operator
 import runpy
-import string
 import threading
 import uuid
 from dataclasses import dataclass
@@ -25,6 +22,7 @@ from titan.calls.pickles import dump_result
 from titan.errors import Conflict, UserError
 from titan.limits import OUTPUT_BYTES_MAX, STEPS_BYTES_PER_JOB_MAX
 from titan.sdk import AsyncClient, AsyncTaskContext, TaskContext, TitanClient, TitanJob, step
+from titan.sdk.task.call_order import current_order
 from titan.sdk.task.context import REPLAYER_ATTEMPT, Identity
 from titan.sdk.task.files.changes import FileChange
 from titan.sdk.task.step_effects import Effects
@@ -41,7 +39,7 @@ def identity_of(task: AsyncTaskContext) -> Identity:
 
 
 class Model:
-    """Counts what it is asked. What a step changes in it is not part of later keys."""
+    """Counts what it is asked."""
 
     def __init__(self) -> None:
         self.asked: list[Any] = []
@@ -74,11 +72,6 @@ async def test_the_next_attempt_gets_what_was_committed_whichever_way_it_takes(
             assert await second.step("plan", model.ask, question) == {"to": question}
         assert await second.step("fails", lambda: "well") == "well"
         assert model.asked == ["new"]
-        with pytest.raises(
-            Conflict, match=r"was recorded by .*ask, but now calls .*Plan"
-        ) as changed:
-            await AsyncTaskContext(client, identity_of(second)).step("plan", Plan, "b")
-        assert changed.value.reason == "step_changed"
         names = [step.name for step in await client.jobs.steps(run, "a")]
         assert names == ["plan", "plan", "plan", "plan", "fails"]
 
@@ -166,9 +159,7 @@ async def test_arrays_partials_and_data_beside_a_client_tell_steps_apart(
         assert len(model.asked) == 6
 
 
-async def test_an_edited_function_is_refused_and_a_new_comment_is_not(
-    make_cluster: Make, tmp_path: Path
-) -> None:
+async def test_an_edited_function_finds_its_record(make_cluster: Make, tmp_path: Path) -> None:
     def written(name: str, body: str) -> Any:
         (tmp_path / name).write_text(f"def ask():\n    {body}\n")
         return runpy.run_path(str(tmp_path / name))["ask"]
@@ -176,12 +167,8 @@ async def test_an_edited_function_is_refused_and_a_new_comment_is_not(
     cluster = await make_cluster()
     async with AsyncClient(cluster.addresses) as client:
         _, first = await begin(cluster, client)
-        for name in ("a", "b"):
-            await first.step(name, written("first.py", "return 1"))
-        second = lose(cluster, first)
-        assert await second.step("a", written("same.py", "# why\n    return (1)")) == 1
-        with pytest.raises(Conflict, match="ask, whose code has changed"):
-            await second.step("b", written("edited.py", "return 2"))
+        await first.step("a", written("first.py", "return 1"))
+        assert await lose(cluster, first).step("a", written("edited.py", "return 2")) == 1
 
 
 async def test_results_beyond_the_room_in_the_state_become_files(make_cluster: Make) -> None:
@@ -211,12 +198,13 @@ async def test_the_function_step_is_awaited_for_async_work_and_is_a_call_outside
     async with AsyncClient(cluster.addresses) as client:
         run, me = await begin(cluster, client)
         with pytest.raises(UserError, match="returned a coroutine"):
-            await me.steps.end(me.steps.name("hidden", ask, (), {}), ask("c"))
+            await me.steps.end(await me.steps.begin("hidden", ask, (), {}), ask("c"))
         asked.clear()
         for is_first in (True, False):
             with TitanClient(cluster.addresses) as plain:
                 task = TaskContext(identity_of(me), plain)
                 act_as(me, monkeypatch)
+                await current_order().load(client._cluster)  # This loop also runs the master.
                 monkeypatch.setitem(step.__globals__, "current", lambda at=task: at)
                 assert await step("both", both) == ["A", "B"]
             me = lose(cluster, me) if is_first else me
@@ -225,93 +213,14 @@ async def test_the_function_step_is_awaited_for_async_work_and_is_a_call_outside
         assert [one.above for one in inner] == [outer.key] * 2
 
 
-@dataclass
-class Order:
-    id: str
-
-    def charge(self):
-        return self.id
-
-
-class Customer:
-    def __init__(self, name):
-        self._name, self.lock, self.bills = name, threading.Lock(), 0
-
-    def __call__(self):
-        self.bills += 1
-        return self._name
-
-
-class Slotted:
-    __slots__ = ("id",)
-
-    def __init__(self, name):
-        self.id = name
-
-
-class Session(Customer):
-    def __init__(self, name):
-        super().__init__(name)
-        self.token = uuid.uuid4()
-
-    def __titan_key__(self):
-        return self._name
-
-
-class Cart(list):
-    def __init__(self, name):
-        self.id = name
-
-    charge = Order.charge
-
-
-KINDS = {name: dataclass(type(name, (Order,), {"__module__": __name__})) for name in "AB"}
-CALLS = {
-    "class of equal data": lambda x: (lambda one: type(one).__name__, KINDS[x]("1")),
-    "subclass of a container": lambda x: (Cart(x).charge,),
-    "method": lambda x: (Order(x).charge,),
-    "callable object": lambda x: (Customer(x),),
-    "plain class": lambda x: (operator.call, Customer(x)),
-    "slots in a container": lambda x: (lambda found: found[0][0].id, {0: [Slotted(x)]}),
-    "closure": lambda x: (lambda: x,),
-    "default": lambda x: (lambda y=x: y,),
-    "global of a lambda": lambda x: (eval("lambda: order", {"order": x}),),
-    "constant of a lambda": lambda x: (eval(f"lambda: '{x}'"),),
-    "method as an argument": lambda x: (operator.call, Order(x).charge),
-    "partial of a method": lambda x: (functools.partial(Order(x).charge),),
-    "builtin method": lambda x: (x.upper,),
-    "path": lambda x: (Path(x).as_posix,),
-    "array": lambda x: (np.array(x).item,),
-    "buffer": lambda x: (io.StringIO(x).read,),
-    "library object": lambda x: (string.Template(x).substitute,),
-    "own key": lambda x: (Session(x),),
-}
-
-
-async def test_a_step_never_gets_the_result_of_another_object(make_cluster):
+async def test_two_processes_with_an_equal_step_never_share_its_result(make_cluster):
     cluster = await make_cluster()
     async with AsyncClient(cluster.addresses) as client:
-        run, first = await begin(cluster, client)
-        for name, call in CALLS.items():
-            await first.step(name, *call("A"))
-        second = lose(cluster, first)
-        for name, call in CALLS.items():
-            assert [await second.step(name, *call(x)) for x in "BA"] == ["B", "A"], name
-        names = [one.name for one in await client.jobs.steps(run, "a")]
-        assert names == [*CALLS, *CALLS]  # A was not repeated
-
-
-async def test_changes_by_steps_do_not_repeat_later_steps_and_other_changes_count(make_cluster):
-    cluster = await make_cluster()
-    async with AsyncClient(cluster.addresses) as client:
-        _, me = await begin(cluster, client)
-        for names, bills in (("AAB", 3), ("BAAC", 1)):
-            customer = Customer("")
-            for name in names:
-                customer._name = name
-                assert await me.step("bill", customer) == name
-            assert customer.bills == bills
-            me = lose(cluster, me) if me.number == 1 else me
+        _, first = await begin(cluster, client)
+        assert await first.step("load", lambda: "Monday") == "Monday"
+        with pytest.raises(Conflict) as raised:
+            await AsyncTaskContext(client, identity_of(first)).step("load", lambda: "Tuesday")
+        assert raised.value.reason == "step_needs_key"
 
 
 async def test_a_function_that_gains_a_default_finds_its_record(make_cluster, caplog, monkeypatch):
@@ -336,7 +245,7 @@ async def test_a_record_that_only_edition_1_could_replay_is_refused(make_cluster
     cluster = await make_cluster()
     async with AsyncClient(cluster.addresses) as client:
         _, first = await begin(cluster, client)
-        doing = first.steps.name("draw", draw, ("a",), {})
+        doing = await first.steps.begin("draw", draw, ("a",), {})
         record = await first.steps._record_of(doing, "recorded")
         stored = {
             "effects": {"value": dump_result(Effects(record.value, [FileChange("1", "notes")]))},

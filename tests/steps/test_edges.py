@@ -74,8 +74,10 @@ def test_new_code_may_leave_out_the_alert_about_its_bug(case):
     assert EFFECTS == ["charge", "alert", 1]
 
 
-@pytest.mark.parametrize("options", [{"undoes": "rent"}, {"key": 1}])
-def test_a_retry_does_not_get_past_an_error_outside_steps_that_a_step_has_answered(case, options):
+@pytest.mark.parametrize(
+    ("options", "raises"), [({"undoes": "rent"}, Conflict), ({"key": 1}, None)]
+)
+def test_only_undoes_keeps_a_retry_from_getting_past_an_error_outside_steps(case, options, raises):
     def rental():
         step("rent", effect, "rent")
         try:
@@ -84,7 +86,7 @@ def test_a_retry_does_not_get_past_an_error_outside_steps_that_a_step_has_answer
             step("release", **options)(effect, "release")
 
     attempt(case, rental, raises=ZeroDivisionError)
-    attempt(case, rental, raises=Conflict)
+    attempt(case, rental, raises=raises)
     assert EFFECTS == ["rent", "release", 1]
 
 
@@ -110,15 +112,15 @@ def test_a_refused_replay_starts_no_compensation(case):
     def order(ship):
         step("charge", effect, "charge")
         try:
-            step("ship", ship, "ship")
+            step(ship, effect, "ship")
         except Exception:
             step("refund", undoes="charge")(effect, "refund")
 
-    attempt(case, lambda: order(effect), cause="call_failed")
+    attempt(case, lambda: order("ship"), cause="call_failed")
     give_new_code(case)
-    attempt(case, lambda: order(print), raises=CallFailed, cause="call_failed")
+    attempt(case, lambda: order("renamed"), raises=CallFailed, cause="call_failed")
     case.machine.do(RepairRun(run=RUN, old_code=True))
-    attempt(case, lambda: order(effect))
+    attempt(case, lambda: order("ship"))
     assert EFFECTS == ["charge", "ship"]
 
 

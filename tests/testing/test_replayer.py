@@ -119,5 +119,5 @@ async def test_records_that_only_edition_1_could_replay_are_not_judged(
     write_files(tmp_path, {"old.py": STORING, "old.yaml": pipeline})
     run = await shared.client.runs.submit_yaml(tmp_path / "old.yaml")
     assert await run.wait() == "FAILED"
-    with pytest.raises(UserError, match="edition 1 or 2"):
+    with pytest.raises(UserError, match="an earlier release"):
         await asyncio.to_thread(replay, run, "a", project=tmp_path)

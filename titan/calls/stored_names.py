@@ -17,6 +17,10 @@ _MODULES: Final = {
 _NAMES: Final = {
     ("titan.calls.by_value", "load_fixed"): ("titan.calls.by_value", "load_function"),
     ("titan.integrations.initializer", "initialize_imported"): (_STORED_FUNCTIONS, "initialize"),
+    ("titan.sdk.task.step_inputs", "_restore_changes"): (
+        "titan.sdk.task.stored_keys",
+        "result_of_changes",
+    ),
 }
 
 

@@ -36,7 +36,7 @@ WARNING_CODES: Final[dict[str, dict[str, str]]] = {
     },
     "Steps and agents": {
         "repeated_call": "A retried task makes calls again.",
-        "kept_outcome": "A retried task keeps a call's earlier failure or outdated result.",
+        "kept_outcome": "A retried task keeps a call's earlier failure.",
         "earlier_call_runs": "A retried task waits for a call of an earlier attempt.",
         "held_task": "An attempt finds records that this release cannot replay, and suspends its task.",
         "not_suspended": "A waiting task keeps its process, because it could not be replayed.",

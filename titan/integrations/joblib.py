@@ -86,7 +86,7 @@ class TitanBackend(AutoBatchingMixin, ParallelBackendBase):  # type: ignore[misc
             finally:
                 expects_shared_maps.reset(before)
         if callback is not None:
-            future.add_done_callback(callback)
+            Future.add_done_callback(future, callback)  # joblib restores the order of the results
         return future
 
     def retrieve_result_callback(self, out: Future[Any]) -> Any:

@@ -104,7 +104,11 @@ class TitanDurability(durable_exec.BaseDurabilityCapability[Any]):
 
     def get_default_run_id(self) -> str | None:
         """Return the same ID in every attempt, since capabilities keep their data under it."""
-        return step(f"{self.name} run ID", _new_id) if is_in_job() else None
+        return (
+            step(f"{self.name} run ID", files=())._interchangeable()(_new_id)
+            if is_in_job()
+            else None
+        )
 
     def get_default_conversation_id(self, run_id: str) -> str | None:
         """Return the same ID in every attempt."""
@@ -115,7 +119,7 @@ class TitanDurability(durable_exec.BaseDurabilityCapability[Any]):
         if self._state_of is not None:
             _check_state(self._state_of(ctx.deps))
         if is_in_job():
-            key = current()._digest_of_inputs(ctx.prompt, _texts_of(ctx.messages), ctx.deps)
+            key = current()._key_of_inputs(ctx.prompt, _texts_of(ctx.messages), ctx.deps)
             token = await step(self.name, key=key)(_begin_run, ctx.prompt)
             _tokens(current().attempt)[ctx.run_id] = token
         return self

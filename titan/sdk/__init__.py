@@ -48,6 +48,7 @@ if TYPE_CHECKING:
     from titan.sdk.open_runs.run import OpenRun
     from titan.sdk.task.approvals import Approval
     from titan.sdk.task.async_context import AsyncTaskContext
+    from titan.sdk.task.looks import as_completed, wait
 
 __all__ = [
     "ANY",
@@ -74,11 +75,13 @@ __all__ = [
     "TitanClient",
     "TitanJob",
     "ValueRef",
+    "as_completed",
     "current",
     "pipeline",
     "step",
     "task",
     "use_edition",
+    "wait",
 ]
 
 _LOADED_LATER = {
@@ -91,6 +94,8 @@ _LOADED_LATER = {
     "CallFailed": "call_failed",
     "OpenRun": "open_runs.run",
     "TaskFuture": "futures.future",
+    "as_completed": "task.looks",
+    "wait": "task.looks",
 }
 
 _install(_ClusterRuntime())

@@ -192,6 +192,8 @@ class CallsApi(RunsApi, ValuesApi):
         handles: list[Any] = list({id(one): one for one in calls}.values())
         finished: asyncio.Queue[Any] = asyncio.Queue()  # holds each handle at most once
         unwatched = iter(handles)
+        if handles[1:] and (order := current_order()) and order.history.place():
+            order.history.unrecorded_orders += 1
 
         async def watch() -> None:
             try:
@@ -342,12 +344,10 @@ class CallsApi(RunsApi, ValuesApi):
     ) -> AsyncRunHandle:
         """Add them to the task's own run, without those that an earlier attempt has added."""
         run = RunId(identity().run)
-        if (order := current_order()) is not None:
-            await order.warn_of_outdated(self._cluster, graph.nodes)
         own = tuple(_as_child(spec, bundle) for spec in specs)
         command = addition(run, own, detached=graph.detached())
         is_ordered = any(node.task.task_options.get("after") != [] for node in graph)
-        if order is not None and order.may_undo(is_independent=not is_ordered):
+        if (order := current_order()) and order.follows_failure(is_harmless=not is_ordered):
             command = msgspec.structs.replace(command, follows_failure=True)
         await send_with_history(self._cluster, command)
         return self._handle(run, graph)

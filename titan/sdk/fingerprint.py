@@ -7,18 +7,19 @@ which equal objects are the same object, which differs between a fresh result an
 from __future__ import annotations
 
 import copyreg
+import enum
 import hashlib
+import json
 import sys
 import types
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, MappingView, Set
 from typing import Any, Final
 
 from titan.calls.data_classes import fields_of
 from titan.calls.reductions import of_path
 from titan.calls.variables import variables_of
 from titan.spec import struct_pickles
-from titan.spec.call_values import CannotTravel
 
 _SCALARS: Final = (type(None), bool, float, complex)
 _PROTOCOL: Final = 4  # the last one in which arrays give their content as plain bytes
@@ -27,19 +28,6 @@ _PROTOCOL: Final = 4  # the last one in which arrays give their content as plain
 def of_content(value: object) -> bytes:
     """Of everything that a pickle of the value would hold."""
     return Walk().content(value)
-
-
-def of_whole_content(value: object) -> bytes | None:
-    """The same, or None if a part of the value cannot be pickled."""
-    walk = Walk()
-    found = walk.content(value)
-    return found if walk.is_whole else None
-
-
-def of_data(value: object) -> bytes:
-    """Of the data in a value. An object that `==` compares by identity, such as an API's client, counts
-    by its class alone; `task/step_inputs.py` adds its state."""
-    return Walk().data(value)
 
 
 def name_of(thing: Any) -> str:
@@ -63,25 +51,6 @@ class Walk:
     def __init__(self) -> None:
         self._above: dict[int, int] = {}
         self.is_whole = True
-
-    def data(self, value: Any) -> bytes:
-        """See `of_data`."""
-        from titan.calls.values import encode_argument
-
-        try:
-            return bytes(encode_argument(value, ""))
-        except CannotTravel:
-            pass
-        kind: Any = type(value)
-        if isinstance(value, dict):
-            return self._below(value, map(self.data, value.items()))
-        if isinstance(value, list | tuple | set | frozenset):
-            return self._below(value, map(self.data, value))
-        if (fields := fields_of(kind)) is not None:
-            return self._below(value, (self.data(getattr(value, name)) for name, _ in fields))
-        if kind.__eq__ is object.__eq__ or callable(value):
-            return self.name(value).encode()
-        return self.content(value)
 
     def content(self, value: Any) -> bytes:
         """See `of_content`."""
@@ -126,6 +95,52 @@ class UnorderedWalk(Walk):
     def _sorted_items(self, value: Mapping[Any, Any]) -> Iterable[bytes]:
         # A generator runs only once the walk has entered the dict, which may contain itself.
         yield from sorted(map(self.content, value.items()))
+
+
+class DataWalk(UnorderedWalk):
+    """Sees only what `==` compares, so that a replay finds its steps and calls with other code.
+
+    An object that is equal only to itself, such as a client, counts by its class or its `__titan_key__()`,
+    and a function by the name under which it is imported. `is_whole` tells whether nothing was left out.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._encode = json.JSONEncoder(sort_keys=True, default=self._described).encode
+
+    def content(self, value: Any) -> bytes:
+        """The encoder walks plain data many times as fast as Python does."""
+        try:
+            return digest(self._encode(value).encode())
+        except (TypeError, ValueError):  # a cycle, or keys that JSON cannot sort
+            return super().content(value)
+
+    def _described(self, value: Any) -> object:
+        if type(value) is bytes:
+            return {"bytes": hashlib.sha256(value).hexdigest()}
+        return {self.name(value): list(self.parts(value))}
+
+    def name(self, value: Any) -> str:
+        return name_of(value if is_importable(value) else type(value))
+
+    def parts(self, value: Any) -> Iterable[Any]:
+        kind: Any = type(value)
+        if hasattr(kind, "__titan_key__"):
+            return [value.__titan_key__()]
+        if (fields := fields_of(kind)) is not None:
+            return [getattr(value, name) for name, _ in fields]
+        if issubclass(kind, list | tuple):
+            return list(value)
+        if issubclass(kind, dict | types.MappingProxyType):
+            return self._sorted_items(value)
+        if issubclass(kind, Set | MappingView):
+            return sorted(map(self.content, value))
+        if issubclass(kind, enum.Enum):
+            return [value.name or value.value]  # Flags without a member have no name.
+        if kind.__eq__ is object.__eq__ or callable(value):
+            self.is_whole = self.is_whole and is_importable(value)
+            return []
+        return [UnorderedWalk().content(value)]
 
 
 def parts_of(value: Any) -> Iterable[Any] | None:

@@ -205,11 +205,11 @@ class AdapterSupport(TaskFacts):
 
         return moved(recorded)
 
-    def _digest_of_inputs(self, *args: Any) -> str:
-        """For an adapter's keys."""
-        from titan.sdk.task.steps import digest_of_inputs
+    def _key_of_inputs(self, *inputs: Any) -> object:
+        """For an adapter: the key of the step that begins an agent run or a graph call."""
+        from titan.sdk.task.stored_keys import AgentInputs
 
-        return digest_of_inputs(args, job=f"{self.run}/{self.job}")
+        return AgentInputs(inputs)
 
 
 class TaskBase(AdapterSupport):
@@ -239,7 +239,7 @@ class TaskBase(AdapterSupport):
         if is_service():
             return work(*args, **given)
         steps = self._there().steps
-        doing = steps.name(name, work, args, given)
+        doing = steps.prepare(steps.name(name, work, args, given))
         with doing.beside(), doing.replaying():
             if not steps.begin_here(doing) and self._call(steps.recall(doing)).is_known:
                 return cast("T", doing.value)

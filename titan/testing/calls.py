@@ -35,7 +35,6 @@ from titan.exec.functions.resident import own_state
 from titan.ids import AttemptId, JobId, RunId, WorkerId, new_run_id
 from titan.sdk.call_failed import CallFailed, call_failed
 from titan.sdk.futures import session, submitting
-from titan.sdk.futures.by_id import _Listeners
 from titan.sdk.futures.detached import _digest_of
 from titan.sdk.futures.future import JobFuture, ListFuture, PartFuture, TaskFuture
 from titan.sdk.futures.stored_calls import StoredCall
@@ -45,6 +44,7 @@ from titan.sdk.graph.task import Task
 from titan.sdk.graph.values import Snapshots
 from titan.sdk.open_runs.edges import error_of
 from titan.sdk.runtime import using
+from titan.sdk.task.looks import Listeners
 from titan.sdk.wiring import ClusterRuntime
 from titan.spec.keyed_objects import ObjectCall
 from titan.testing.task import FakeTask, task_context
@@ -71,7 +71,7 @@ class _OnDemand(TaskFuture[Any]):
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
-        self._waiters = _Listeners(self._run_in_thread)
+        self._waiters = Listeners(self._run_in_thread)
 
     def __getitem__(self, key: Any) -> TaskFuture[Any]:
         part = super().__getitem__(key)
@@ -83,7 +83,7 @@ class _OnDemand(TaskFuture[Any]):
         for call in self._calls():
             cast("LocalCall", call)._run_once()
 
-    def _run_in_thread(self) -> None:
+    def _run_in_thread(self, _waiter: object) -> None:
         """`concurrent.futures.wait` holds the locks of its futures at this point."""
         if not Future.done(self):
             _thread_for(threading.get_ident()).submit(self._run_calls)

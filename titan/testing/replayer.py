@@ -116,7 +116,7 @@ def _has_old_records(client: TitanClient, *, run: RunId, job: JobId) -> bool:
 
 def _unreplayable(what: str) -> UserError:
     return UserError(
-        f"no code can replay the job: {what} were recorded in edition 1 or 2",
+        f"no code can replay the job: {what} were recorded by an earlier release",
         hint="choose a newer run",
     )
 

@@ -139,14 +139,13 @@ class BoundCall(typing.NamedTuple):
     on_item: Callable[[CallOrder], None] = lambda _: None  # at each `yield`; may raise `Stopped`
 
     def invoke(self) -> Any:
-        """Call the function, unless its earlier attempts rule out a replay."""
+        """Call the function, once the calls that it is about to replace have ended."""
         if self.order.only_loads:
             return None
         if self.order.has_earlier_calls:
             from titan.sdk.task.call_order import prepare_attempt
 
-            if refusal := prepare_attempt():
-                raise CallFailed(refusal)
+            prepare_attempt()
         return self.target.function(*self.args, **self.kwargs)
 
     def finish(self, result: Any) -> Noted:

@@ -175,7 +175,7 @@ class DurableGraph(Runnable[Any, Any]):
             return self._graph.get_state(config, subgraphs=subgraphs)
 
         key = *place_in(self._graph, config), subgraphs
-        return step("graph state", key=key)(read) if _is_recorded() else read()
+        return step("graph state", key=key)._interchangeable()(read) if _is_recorded() else read()
 
     async def aget_state(self, config: RunnableConfig, *, subgraphs: bool = False) -> StateSnapshot:
         """See `get_state`."""
@@ -188,7 +188,8 @@ class DurableGraph(Runnable[Any, Any]):
             return list(self._graph.get_state_history(config, **how))
 
         key = place_in(self._graph, config)
-        return iter(step("graph history", key=key)(read) if _is_recorded() else read())
+        recorded = step("graph history", key=key)._interchangeable()
+        return iter(recorded(read) if _is_recorded() else read())
 
     async def aget_state_history(
         self, config: RunnableConfig, **how: Any

@@ -51,20 +51,20 @@ class GraphCall:
         self._adopt(step("graph call", key=self._key())(self._look))
 
     async def abegin(self) -> None:
-        """See `begin`. Equal calls are numbered in the order of their coroutines."""
+        """See `begin`."""
 
         async def look() -> dict[str, Any]:
             return await asyncio.to_thread(self._look)
 
         self._adopt(await step("graph call", key=self._key())(look))
 
-    def _key(self) -> str:
+    def _key(self) -> object:
         """Without a thread, only the graph and its settings tell concurrent calls apart."""
         inputs = [self._kind, self._thread, _without_message_ids(self._given)]
         if not self._thread:
             settings = merge_configs(self._graph.config, self.config).get("configurable")
             inputs += self._graph.name, [*self._graph.nodes], settings, self.options.get("context")
-        return current()._digest_of_inputs(*inputs)
+        return current()._key_of_inputs(*inputs)
 
     def _look(self) -> dict[str, Any]:
         """Describe the thread as the call finds it."""

@@ -15,8 +15,8 @@ import math
 import operator
 import os
 import time
-import weakref
-from collections.abc import AsyncIterator, Callable, Iterator
+import zlib
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar, cast
 
@@ -42,6 +42,7 @@ from titan.sdk.graph.task import Task
 from titan.sdk.open_runs.edges import error_of
 from titan.sdk.results import Results, without_task
 from titan.sdk.task.context import task_attempt
+from titan.sdk.task.looks import Listeners
 
 if TYPE_CHECKING:
     from titan.sdk.cluster import Cluster, Link
@@ -73,19 +74,6 @@ class _Seen(NamedTuple):
     error: BaseException | None
 
 
-class _Listeners(list[Any]):
-    """The callbacks or waiters of a future. `concurrent.futures.wait` appends to them directly."""
-
-    def __init__(self, on_append: Callable[[], None]) -> None:
-        super().__init__()
-        self._on_append = weakref.WeakMethod(on_append)
-
-    def append(self, listener: Any) -> None:
-        super().append(listener)
-        if (on_append := self._on_append()) is not None:
-            on_append()
-
-
 class _ServedStream(ItemStream):
     """Waits in a thread of its own. A few streams would use up the default pool of a server's loop."""
 
@@ -105,13 +93,15 @@ class _ServedStream(ItemStream):
 class FutureById(JobFuture[R]):
     """Works in any thread and event loop, and after a fork."""
 
+    _id = ""
+
     def __init__(self, link: Link, call_id: str) -> None:
         super().__init__(_unknown_task(is_own=False), link, cancel=lambda _: False)
-        self._order = None  # The call is no part of the history that a task replays.
         self._is_taken = True
         self._followed_in = 0  # the process that waits for it in the background
         self._ending = ""  # the final state of its job
-        self._waiters, self._done_callbacks = _Listeners(self._follow), _Listeners(self._follow)
+        self._waiters = Listeners(self._note_waiter, on_remove=self._note_left)
+        self._done_callbacks = Listeners(self._note_waiter)
         self._set_id(call_id)
 
     def _set_id(self, call_id: str) -> None:
@@ -123,6 +113,12 @@ class FutureById(JobFuture[R]):
 
     def __repr__(self) -> str:
         return f"<future {self._id}>"
+
+    def __hash__(self) -> int:
+        return zlib.crc32(self._id.encode()) if self._order and self._id else id(self) >> 4
+
+    def _job_ids(self) -> Iterable[str]:
+        return (self._id,)  # The name of its job is unique only in its own run.
 
     def __reduce__(self) -> Any:
         self._need_job()
@@ -148,13 +144,16 @@ class FutureById(JobFuture[R]):
 
     def done(self) -> bool:
         """Returns whether the call has ended in any way."""
+        return self._look(self._has_ended)
+
+    def _has_ended(self) -> bool:
         if self._followed_in != os.getpid():
             self._wait(0)
         return Future.done(self)
 
     def cancelled(self) -> bool:
         """Returns whether anybody has cancelled the call."""
-        return self.done() and Future.cancelled(self)
+        return self._has_ended() and Future.cancelled(self)
 
     def cancel(self) -> bool:
         """Cancels the call, also a running one. Returns False if it has ended in another way."""
@@ -167,8 +166,11 @@ class FutureById(JobFuture[R]):
         return Future.cancelled(self)
 
     def _await_end(self, timeout: float | None) -> None:
-        self._wait(math.inf if timeout is None else timeout, is_bounded=timeout is not None)
-        if not Future.done(self):
+        def has_ended() -> bool:
+            self._wait(math.inf if timeout is None else timeout, is_bounded=timeout is not None)
+            return Future.done(self)
+
+        if not (has_ended() if timeout is None else self._look(has_ended)):
             raise TimeoutError
 
     async def _awaited(self) -> R:
@@ -286,8 +288,9 @@ class FutureById(JobFuture[R]):
                 self.set_result(cast("R", seen.view))
         return seen.view.state
 
-    def _follow(self) -> None:
+    def _note_waiter(self, waiter: Any) -> None:
         """Resolve the future in the background. The caller holds its lock."""
+        super()._note_waiter(waiter)
         if self._followed_in != os.getpid() and not Future.done(self):
             following = self._resolve(self._link.cluster)
             self._link.start(following)

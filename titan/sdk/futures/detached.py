@@ -19,7 +19,7 @@ from titan.calls.variables import SCRIPT_MODULE
 from titan.common.deadlines import requests_within
 from titan.common.singletons import fork_safe_lock
 from titan.common.user_log import warn
-from titan.errors import TimedOut, UnknownOutcome, UserError
+from titan.errors import NotFound, TimedOut, UnknownOutcome, UserError
 from titan.ids import Digest, RunId, new_run_id
 from titan.limits import LABELS_PER_RUN_MAX
 from titan.sdk import idempotency
@@ -44,6 +44,7 @@ from titan.spec.labels import FOLLOWS_LABEL, MODULE_LABEL
 if TYPE_CHECKING:
     from titan.sdk.cluster import Cluster, Link
     from titan.sdk.graph.task import Task
+    from titan.sdk.task.children import CallData, Namer
 
 R = TypeVar("R")
 _MODULE_CHARS_MAX: Final = 80  # with the task's name, it fits into a job's program
@@ -61,6 +62,8 @@ class DetachedCall(FutureById[R]):
         kwargs: Mapping[str, Any],
     ) -> None:
         super().__init__(link, new_run_id())
+        self._may_exist = False  # an earlier attempt of its task may have sent it
+        self._has_gone_on = False  # and has done so, even if retention has deleted its run since
         chosen = sent.task_options.get("project_module")
         if chosen is not None and chosen not in sys.modules:
             raise UserError(f"project_module must name an imported module, not {chosen!r}")
@@ -78,6 +81,7 @@ class DetachedCall(FutureById[R]):
             snapshots=Snapshots(),
             uses=homes,
             edges=edges.node_of,
+            namer=self._namer(sent),
         )
         is_needed = any(map(needs_provisioning, self._graph.specs()))
         with _choosing_project:
@@ -89,6 +93,21 @@ class DetachedCall(FutureById[R]):
                 source.result()  # It raises why that call was never sent.
         self._copies = [copy_spec(name, place_of(it)) for name, it in edges.sources.items()]
         self.job_id, self._made_by = node.id, _unknown_task(is_own=True)
+
+    def _namer(self, sent: Task[..., Any]) -> Namer | None:
+        """A replay gives the call its earlier run. An idempotency key does that by itself."""
+        options, order = sent.task_options, self._order
+        if order is None or "idempotency_key" in options or not order.history.can_record():
+            return None
+
+        def name(base: str, data: CallData) -> str:
+            is_independent = options.get("after") == []
+            run, self._has_gone_on = order.name_detached(base, data, is_independent=is_independent)
+            self._may_exist = identity().number > 1
+            self._set_id(run)
+            return base
+
+        return name
 
     def send(
         self, task: Task[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]
@@ -139,6 +158,10 @@ class DetachedCall(FutureById[R]):
     async def _send(self, cluster: Cluster, *, key: str | None, work: str) -> None:
         graph = self._graph
         del self._graph  # The future must not keep large arguments in memory.
+        if self._order is not None and self._order.must_flush:
+            await self._order.flush(cluster)
+        if self._has_gone_on or (self._may_exist and await _exists(cluster, self._query.run)):
+            return
         bundle, times = await self._project(cluster)
         # With the module in its job, a call is never packed with those of another task.
         program = DETACHED_PREFIX + ".".join(filter(None, (self._module, graph.name)))
@@ -173,6 +196,15 @@ class DetachedCall(FutureById[R]):
                 "done some of its work; nothing will run unless you repair it or use a new key",
             )
         self._set_id(f"{run}.{found.created_ms}")
+
+
+async def _exists(cluster: Cluster, run: RunId) -> bool:
+    """The masters would create the run again if it has been archived."""
+    try:
+        await cluster.run(run)
+    except NotFound:
+        return False
+    return True
 
 
 def _module_of(task: Task[..., Any]) -> str:

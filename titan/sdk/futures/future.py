@@ -37,7 +37,7 @@ from titan.sdk.results import Results
 from titan.sdk.runtime import runtime
 from titan.sdk.streams import items_before_failure, items_of
 from titan.sdk.task.context import task_attempt
-from titan.sdk.task.looks import AskedFuture
+from titan.sdk.task.looks import AskedFuture, wait
 from titan.sdk.task.unseen_failures import unseen_failures
 
 if TYPE_CHECKING:
@@ -52,7 +52,7 @@ _UNSEEN_MAX: Final = 100  # outside a task, where they are only reported
 _SCALARS: Final = (type(None), bool, int, float, str, bytes)
 _ELSEWHERE: Final = {
     **dict.fromkeys(("get", "compute", "value"), ".result()"),
-    "wait": ".exception(), or concurrent.futures.wait(futures)",
+    "wait": ".exception(), or titan.sdk.wait(futures)",
     **dict.fromkeys(("ready", "status"), ".done(), .cancelled() or .exception()"),
 }
 
@@ -158,6 +158,8 @@ class TaskFuture(AskedFuture[R]):
         self._await_end(timeout)
         if (error := super().exception()) is not None:
             _note_seen(calls := list(self._calls()))
+            if self._order is not None:
+                self._order.note_failure(error)
             for call in calls:
                 _excuse_recent_calls(call, kind=type(error))
         return error
@@ -179,7 +181,8 @@ class TaskFuture(AskedFuture[R]):
             with contextlib.suppress(RuntimeError):  # the loop has closed
                 loop.call_soon_threadsafe(fn, done)
 
-        return super().add_done_callback(wake)
+        self._note_asked()  # `asyncio.wait` then asks `done`, whose answers are recorded.
+        return Future.add_done_callback(self, wake)
 
     def remove_done_callback(self, _fn: object) -> int:
         """For `asyncio.wait`, whose callback does nothing after the wait. Removes none."""
@@ -233,7 +236,7 @@ class TaskFuture(AskedFuture[R]):
         return self._parts()
 
     def _parts(self) -> Iterator[TaskFuture[Any]]:
-        concurrent.futures.wait([self])
+        wait([self])
         if yielded := self._before_failure():
             return _then_failure(yielded, self)
         return (self[at] for at in range(runtime().count_items(self)))
@@ -396,7 +399,7 @@ class JobFuture(TaskFuture[R], CallFuture[R]):
     def cancel(self) -> bool:
         """Cancels the call, also a running one. Returns False if it has ended in another way."""
         if (order := self._recording()) is not None:
-            order.before_own_effect()
+            order.before_cancel()
             if order.is_earlier(self.job_id):  # it exists, even if this attempt has not sent it yet
                 self._await_run()
                 self._catch_up()
@@ -556,7 +559,7 @@ class PartFuture(TaskFuture[Any]):
         return whole[self._keys[0]._value() if self._keys else self._key]
 
     def _is_at_hand(self) -> bool:
-        return all(one.done() and one._is_at_hand() for one in (self._whole, *self._keys))
+        return all(Future.done(one) and one._is_at_hand() for one in (self._whole, *self._keys))
 
     def _task(self) -> Task[..., Any]:
         return self._whole._task()
@@ -667,7 +670,7 @@ class ListFuture(TaskFuture[list[T]]):
         return [item._decoded() for item in _downloading(self._items)]
 
     def _is_at_hand(self) -> bool:
-        return all(one.done() and one._is_at_hand() for one in self._items)
+        return all(Future.done(one) and one._is_at_hand() for one in self._items)
 
     def _task(self) -> Task[..., Any]:
         return self._made_by
@@ -711,7 +714,7 @@ class MapFuture(JobFuture[list[T]]):
         return self._items[key]
 
     def __iter__(self) -> Iterator[TaskFuture[Any]]:
-        concurrent.futures.wait([self])
+        wait([self])
         return iter(list(self._parts()) if self._items is None else self._items)
 
     async def _explain(self, error: BaseException, results: Results) -> BaseException:

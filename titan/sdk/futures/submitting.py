@@ -93,6 +93,9 @@ class _ByName:
         self._task, self.__wrapped__ = task, task.__wrapped__
         self.__module__ = task.__module__  # which project is uploaded
 
+    def __titan_key__(self) -> str:
+        return self._task.__qualname__
+
     def now(self) -> _ByName:
         """As `FixedCode.now`."""
         return self
@@ -266,8 +269,8 @@ def _values_if_kept(
     if is_call(job := identity().job) and not shared_by(attempt).replays:
         warn(
             "unused_setting",
-            f"after=[] keeps {task.__qualname__} only while {job} is kept, and fails it "
-            "otherwise; give the call of that task after=[] too, or use cache",
+            f"after=[] keeps {task.__qualname__} only while {job} is kept; "
+            "give the call of that task after=[] too, or use cache",
         )
     failures: list[BaseException] = []
 
@@ -361,10 +364,7 @@ def submit_beside(
     sent = _invoking(task.__qualname__, options | ({"cache": cache} if cache else {}))
     sent._key_of = _key_of_invoked if cache else None
     sent._inherits = True
-    made = session.submit(sent, (function, *args), {}, future=future)
-    if function is not map_on_worker and made._order is not None:
-        made._order.kept.discard(made.job_id)  # it writes nothing that could be undone
-    return made
+    return session.submit(sent, (function, *args), {}, future=future)
 
 
 def map_over(

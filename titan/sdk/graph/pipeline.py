@@ -37,6 +37,7 @@ if TYPE_CHECKING:
     from titan.sdk.graph.moments import Moment, Moments
     from titan.sdk.graph.project_layout import ProjectLayout
     from titan.sdk.sync_client import RunHandle, TitanClient
+    from titan.sdk.task.children import CallData, Namer
     from titan.spec.budgets import BudgetSpec
     from titan.spec.call_buffers import Serialized
     from titan.spec.dates import Day
@@ -151,7 +152,8 @@ class Pipeline:
         self._number = 0  # of its only call, in an open run
         self._attempt = task_attempt()  # whose children these are; 0 outside of tasks
         self._edges: Callable[[Any], Node[Any]] | None = None  # in an open run: of a future
-        self._namer: Callable[[str], str] | None = None  # of a task's future: see `call_order.py`
+        self._namer: Namer | None = None  # of a task's future: see `call_order.py`
+        self._data: dict[str, CallData] = {}  # of a task's calls, by the names of their nodes
         self._submitted = ""  # a task that has run at once in its `with` block
         self._tokens: list[Token[Graph | None]] = []
         self._moments: Moments | None = None  # once the caller's code can run between calls
@@ -359,12 +361,11 @@ class Pipeline:
         self._homes[home] = None
         if self._moments is not None:
             self._note_moment(self._moments, spec)
+        if self._attempt or self._namer is not None:
+            pickled = _marked((function.fingerprint, args, kwargs), where.for_fingerprint)
+            job_id, task, spec = self._as_child(task, spec, pickled, written=written, where=where)
         if not self._attempt:
             job_id = self._free_id(task)
-        else:
-            given_here = (function.fingerprint, args, kwargs)
-            pickled = _marked(given_here, where.for_fingerprint)
-            job_id, task, spec = self._as_child(task, spec, pickled, written=written, where=where)
         self._specs.append(replace(spec, id=JobId(job_id)))
         for one in stored:
             self._references[one.digest] = None
@@ -424,51 +425,50 @@ class Pipeline:
         """Name a task's call. One that an earlier release has declared keeps its declaration."""
         from titan.sdk.graph.stored_children import as_stored
         from titan.sdk.task.call_order import current_order
-        from titan.sdk.task.children import id_below
+        from titan.sdk.task.children import child_id, id_below
         from titan.sdk.task.folder import changes_key
 
         kept = self.moments()
         if len(self._specs) == (kept[-1].end if kept else 0):  # once: a map adds many calls
             self._files = changes_key()
+        name, order, data = task.job_name, current_order(), self._data_of(task, spec, pickled)
         is_retry = attempt_variables().get("TITAN_ATTEMPT_NUMBER", "1") != "1"
-        if (order := current_order()) is None:
-            return self._child_id(task, spec, pickled), task, spec
-        id_of = functools.partial(id_below, identity().job, name=task.job_name, files=self._files)
-        may_be_stored = is_retry and not task._inherits
-        if may_be_stored and (stored := as_stored(task, spec, *written, place=where)):
+        may_be_stored = order is not None and is_retry and not task._inherits
+        if order and may_be_stored and (stored := as_stored(task, spec, *written, place=where)):
             order.loaded_history()
             content = pickled if stored[0].is_pickled else None
-            if order.is_earlier(id_of(spec=stored[1], pickled=content)):
-                (task, spec), pickled = stored, content
-        if self._namer is not None:  # The calls of a graph declare no version.
-            spec = order.versions().declared(
-                spec,
-                id_of=lambda declared: id_of(spec=declared, pickled=pickled),
-                is_independent=task.task_options.get("after") == [],
+            job = id_below(
+                identity().job, spec=stored[1], name=name, pickled=content, files=self._files
             )
-        return self._child_id(task, spec, pickled), task, spec
-
-    def _child_id(self, task: Task[..., Any], spec: JobSpec, pickled: object) -> str:
-        from titan.sdk.task.call_order import current_order
-        from titan.sdk.task.children import child_id, id_below
-
-        name = task.job_name
-        job = child_id(spec, name, attempt=self._attempt, pickled=pickled, files=self._files)
+            if order.is_earlier(job):
+                (task, spec), pickled = stored, content
+        job = child_id(spec, name, attempt=identity().attempt, pickled=pickled, files=self._files)
+        if self._namer is None:
+            self._data[job] = data
+            return job, task, spec
         try:
-            job = job if self._namer is None else self._namer(job)
+            return self._namer(job, data.after(spec.depends_on)), task, spec
         except Conflict as error:
-            if error.reason == "replay_diverged" and task._object and (order := current_order()):
+            if error.reason == "replay_diverged" and task._object and order is not None:
                 order.history.check_key(task._object.name)
             raise
-        if (order := current_order()) is not None:
-            if task.task_options.get("after") == [] and not name.endswith((".length", ".part")):
-                order.refuse_repeat(
-                    functools.partial(
-                        id_below, spec=spec, name=name, pickled=pickled, files=self._files
-                    )
-                )
-            order.note_made(job)
-        return job
+
+    def _data_of(self, task: Task[..., Any], spec: JobSpec, pickled: Any) -> CallData:
+        """A function that is sent by value may hold variables, which do not count."""
+        from titan.sdk.task.children import data_of
+
+        _, args, kwargs = pickled
+        made = task.setup.arguments if isinstance(task.setup, Construction) else None
+        receiver = made, task._object and task._object.name
+        data = data_of(
+            spec, task.job_name, values=(receiver, *args), named=kwargs, files=self._files
+        )
+        has_variables = task.is_by_value and task.__wrapped__ is not operator.call
+        return data._replace(is_whole=False) if has_variables else data
+
+    def data_of(self, node: Node[Any]) -> CallData:
+        """Returns what a replay of the task that has made this graph finds the call by."""
+        return self._data[node.id]
 
     def submit(
         self,
@@ -526,6 +526,7 @@ class Pipeline:
         for node in self.nodes.values():
             node.id = names[node.id]
         self.nodes = {node.id: node for node in self.nodes.values()}
+        self._data = {names[name]: data for name, data in self._data.items()}
 
     def detached(self) -> list[str]:
         """Returns the jobs that outlive the task that submits them."""
@@ -599,7 +600,7 @@ def numbered_call(
     snapshots: Snapshots,
     uses: Iterable[FunctionHome],
     edges: Callable[[Any], Node[Any]],
-    namer: Callable[[str], str] | None = None,
+    namer: Namer | None = None,
 ) -> tuple[Pipeline, Node[R]]:
     """A pipeline of one call that joins a run as its `number`th. `uses`: functions in its arguments.
 

@@ -34,7 +34,6 @@ from titan.calls.methods import CLOSE, Method
 from titan.calls.setup import run_if_outdated, run_once
 from titan.calls.variables import SCRIPT_MODULE
 from titan.common.lazy_annotations import read_signature
-from titan.common.singletons import attempt_variables
 from titan.errors import UserError
 from titan.limits import (
     CALL_BLOB_BYTES_MAX,
@@ -92,7 +91,7 @@ OPTIONS_ELSEWHERE: Final = {
     **dict.fromkeys(("cache_policy", "cache_key_fn", "cache_expiration"), "cache='1d'"),
     "refresh_cache": "a task without cache",
     "pure": "no option for False, and cache='1d' for True",
-    "order_outputs": "concurrent.futures.as_completed(futures) for any order",
+    "order_outputs": "titan.sdk.as_completed(futures) for any order",
     "kwargs": "keyword arguments, as in task.map(items, scale=2)",
     "return_exceptions": "future.exception() for each future in the map",
     "runtime_env": "requirements=[…], environment='auto' or env={…}",
@@ -286,17 +285,8 @@ class Task(Submits[P, R]):
                 return cast("R", runtime().submit(self, args, kwargs).result())
             if self.setup is not None:
                 run_if_outdated(self.setup)
-            if "TITAN_ATTEMPT_NUMBER" in attempt_variables():
-                self._note_direct_call()
             return cast("R", runtime().direct(self)(*args, **kwargs))
         return cast("R", graph.add(self, args, kwargs))
-
-    def _note_direct_call(self) -> None:
-        from titan.sdk.task.call_order import current_order
-
-        is_independent = self.task_options.get("after") == [] or self.task_options.get("cache")
-        if not is_independent and (order := current_order()) is not None:
-            order.note_direct(self.__qualname__)
 
     def setup_result(self) -> Any:
         """Returns what the task's `setup` function returned. It runs once per process."""

@@ -167,7 +167,7 @@ class OpenRun:
         edges, namer = Edges(self._sender), None
         if (order := current_order()) is not None:
             is_independent = known.task_options.get("after") == []
-            future.follows_failure = order.may_undo(is_independent=is_independent)
+            future.follows_failure = order.follows_failure(is_harmless=is_independent)
             namer = order.namer(is_future=self._is_implicit, is_independent=is_independent)
         with self._serializing:
             self._count += 1

@@ -40,7 +40,7 @@ from titan.sdk.open_runs.edges import CallFuture, Source, copy_spec, place_of
 from titan.sdk.open_runs.files import CallFiles
 from titan.sdk.open_runs.held import HeldResults
 from titan.sdk.open_runs.results import Awaited, RunResults
-from titan.sdk.task.call_order import current_order, send_with_history
+from titan.sdk.task.call_order import send_with_history
 from titan.sdk.task.context import identity, is_service, shared_by, task_attempt
 from titan.spec.model import JobSpec
 from titan.spec.tolerance import CALLER
@@ -205,7 +205,7 @@ class Sender:
                 await self._send(batch[len(batch) // 2 :])
                 return
             for call in batch:
-                if not call.future.done():
+                if not Future.done(call.future):
                     call.future.set_exception(error)
 
     async def _submit(self, batch: list[Queued]) -> None:
@@ -232,8 +232,6 @@ class Sender:
         graphs, program = [call.graph for call in batch], "" if goes_by_run else execution()
         specs = list(await sending.prepare(cluster, graphs, specs, program=program))
         is_for_caller = self.is_implicit and bool(task_attempt())
-        if not self.is_implicit and (order := current_order()) is not None:
-            await order.warn_of_outdated(cluster, [one.node.id for one in batch])
         results = self._current or RunResults(
             cluster,
             new_run_id() if is_new else RunId(identity().run),
@@ -284,7 +282,7 @@ class Sender:
         cluster = self._cluster
         detached = [name for call in batch for name in call.graph.detached()]
         command = addition(run, specs, by=owner(), detached=detached)
-        if _may_undo(batch):
+        if any(call.future.follows_failure for call in batch):
             command = replace(command, follows_failure=True)
         if is_for_caller and shared_by(cluster.attempt).replays:
             command = replace(command, replays=True)
@@ -402,10 +400,6 @@ def _with_futures(specs: list[JobSpec]) -> list[JobSpec]:
         replace(one, has_future=True) if one.transient and not one.artifacts_out else one
         for one in specs
     ]
-
-
-def _may_undo(batch: list[Queued]) -> bool:
-    return any(call.future.follows_failure for call in batch)
 
 
 def _copies(batch: list[Queued], results: RunResults) -> list[JobSpec]:

@@ -12,9 +12,9 @@ import dataclasses
 import functools
 import inspect
 import os
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, cast
+from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 
 import msgspec
 
@@ -43,10 +43,9 @@ from titan.sdk.task.call_order import current_order
 from titan.sdk.task.context import Identity, TaskFacts, identity, is_service, shared_by
 from titan.sdk.task.history import History
 from titan.sdk.task.step_keys import split_key
-from titan.sdk.task.steps import Doing, Steps, count_units
+from titan.sdk.task.steps import Doing, Named, Steps, count_units
 from titan.sdk.task.waiting import Waiting
 from titan.spec.durations import Duration, seconds_of
-from titan.spec.version_gates import Since
 
 if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient
@@ -90,7 +89,7 @@ class AsyncTaskContext(TaskFacts):
     async def _publish_changes(self) -> None:
         """Publish the files saved so far, so that the next signal or item counts as later."""
         folder = os.environ.get("TITAN_CHECKPOINT_DIR")
-        if not folder or await self._cluster.version() < Since.POSITIONS:
+        if not folder:
             return
         try:
             look = await asyncio.to_thread(look_at, Path(folder))
@@ -165,9 +164,9 @@ class AsyncTaskContext(TaskFacts):
         count_units(unit, amount)
         return None if left is None else int(left)
 
-    async def step(
+    def step(
         self, name: str, work: Callable[P, Awaitable[T] | T], /, *args: P.args, **kwargs: P.kwargs
-    ) -> T:
+    ) -> Coroutine[Any, Any, T]:
         """Runs `work(*args, **kwargs)` as a durable step and returns its result.
 
         Later attempts of the job, on any worker, get the recorded result without calling `work`.
@@ -177,12 +176,18 @@ class AsyncTaskContext(TaskFacts):
         """
         work, given = split_key(work, kwargs)
         if is_service():
-            return cast("T", await _result_of(work, args, given))
-        doing = self.steps.name(name, work, args, given)
-        async with doing.in_turn(lambda: self.steps.recall(doing)):
-            return cast(
-                "T", doing.value if doing.is_known else await self._do(doing, work, args, given)
-            )
+            return _result_of(work, args, given)
+        return self._step(self.steps.name(name, work, args, given), work, args, given)
+
+    async def _step(self, named: Named, work: Callable[..., Any], args: Any, given: Any) -> Any:
+        doing = self.steps.prepare(named)
+
+        async def recall() -> None:
+            await asyncio.sleep(0)  # Steps that start together get their keys before any runs.
+            await self.steps.recall(doing)
+
+        async with doing.in_turn(recall):
+            return doing.value if doing.is_known else await self._do(doing, work, args, given)
 
     async def _do(self, doing: Doing, work: Callable[..., Any], args: Any, given: Any) -> Any:
         with doing:
@@ -267,8 +272,8 @@ class AsyncTaskContext(TaskFacts):
             waiting = await self._cluster.waits.begin(Wait(signal=name), timeout)
             history = await self._history() if ack and not waiting.is_kept else None
             if history and not waiting.is_known and (earlier := history.earlier_signal(name)):
-                if position := await self._position_after(name, history):
-                    await self._write(RecordStep(key="", name="", work="", history=position))
+                position = await self._position_after(name, history)
+                await self._write(RecordStep(key="", name="", work="", history=position))
                 history.note_signal(name)
                 return _signal(msgspec.msgpack.decode(earlier, type=SignalView))
             while not waiting.is_known:
@@ -283,15 +288,13 @@ class AsyncTaskContext(TaskFacts):
     async def _history(self) -> History | None:
         """None if the job can record none, as a multi-node job."""
         order = current_order()
-        if order is None or "TITAN_HOSTS" in os.environ or order.history.is_in_child():
+        if order is None or not order.history.can_record():
             return None
         await order.load(self._cluster)
         return order.history
 
     async def _position_after(self, name: str, history: History) -> dict[str, bytes]:
         """Return the entries by which a later checkpoint covers the signal that is about to be taken."""
-        if await self._cluster.version() < Since.POSITIONS:
-            return {}
         await self._publish_changes()
         return history.position_after(name)
 

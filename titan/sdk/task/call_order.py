@@ -1,22 +1,12 @@
 """Which calls of its earlier attempts a task reuses.
 
-Usually none: its own code runs again and may undo what they wrote, so it *starts over*, and its calls get
-other names. The cluster decides that (`titan/fsm/results/callers.py`). Calls of an earlier attempt that are
-about to be replaced must end first, or they could write after their replacements.
+The cluster decides whether an attempt starts afresh or replays (`titan/fsm/inputs/inheritance.py`).
 
-A task *replays* instead if it or a call below it has steps, if it is resumed, or if a repair has told it
-to keep its calls. A call with steps is like a step, and is never made anew. Waiting
-for a call makes no edge, but the next call may read what that one wrote. So a call is reused only if the
-outcomes that the task has read before submitting it are no newer than the call itself. Otherwise it gets
-another name, and with it all calls that take its result: none of them runs before it is submitted.
+One that *starts afresh* gives its calls other names, except those with `after=[]` and those of a program
+without `task.submit`. The calls that it replaces must end first, or they could write after the new ones.
 
-`history.py` keeps a replay on the path of the earlier attempt. Steps never run again, so they must fit
-the calls around them. A step after a failed call fixes that failure.
-The calls of an unfinished step start over with its code. A task that has cleaned up after an error
-and raised it may have undone anything: it starts over if it has no other steps, and otherwise stays failed.
-Calls with `after=[]` never run again either, so a task that may have undone them cannot start over.
-
-In a program without `task.submit`, a call never runs twice. Such a program only gets a warning.
+One that *replays* gives its calls the same names, so none that has completed runs again. A failed one runs
+again, unless the task had read its failure and gone on. `history.py` keeps the replay on its path.
 """
 
 from __future__ import annotations
@@ -38,7 +28,7 @@ from msgspec.structs import replace
 
 from titan.api.calls import EarlierCalls, GetEarlierCalls
 from titan.api.runs import AddJobs
-from titan.api.steps import CLEANUP_AFTER_STEPS, CLEANUP_ALONE, DIVERGED, STEP_BELOW, RecordStep
+from titan.api.steps import DIVERGED, RecordStep
 from titan.api.waits import Wait
 from titan.common.singletons import OVERLAPPING
 from titan.common.user_log import warn
@@ -47,11 +37,11 @@ from titan.ids import AttemptId, JobId, RunId
 from titan.limits import REPLACED_CALLS_WAIT_S
 from titan.sdk.runtime import default_link
 from titan.sdk.task.blocking import Blocking
-from titan.sdk.task.call_versions import CallVersions
-from titan.sdk.task.children import is_call, variant_of
-from titan.sdk.task.context import current_step, identity, shared_by, task_attempt
-from titan.sdk.task.history import UNDONE, History
-from titan.sdk.task.holding import has_old_records, hold
+from titan.sdk.task.children import CallData, Namer, variant_of
+from titan.sdk.task.context import identity, shared_by, task_attempt
+from titan.sdk.task.equal_steps import EqualSteps
+from titan.sdk.task.history import History
+from titan.sdk.task.holding import has_old_records, hold, read_stored_keys
 from titan.sdk.task.retried_errors import error_chain
 from titan.spec.call_marks import FOLDER_VARIABLE
 from titan.wire.messages import WatchRun
@@ -59,10 +49,16 @@ from titan.wire.messages import WatchRun
 if TYPE_CHECKING:
     from titan.sdk.cluster import Cluster
     from titan.sdk.graph.pipeline import Pipeline
+    from titan.sdk.task.stored_keys import StoredKeys
 
 R = TypeVar("R")
-_REFUSALS: Final = ("step_not_replayable", "replay_diverged", "step_changed")
-_HANDLED_MAX: Final = 8
+_REFUSALS: Final = (
+    "step_not_replayable",
+    "replay_diverged",
+    "step_changed",
+    "step_needs_key",
+    "unrecorded_order",
+)
 
 
 class CallOrder:
@@ -77,76 +73,68 @@ class CallOrder:
         self._lock = threading.RLock()
         self.history = History()
         self.blocking = Blocking()
+        self.equal_steps = EqualSteps()
         self._watches_exit = False
         self._flushes = 0  # under way
         self.looks: Counter[str] = Counter()  # equal ones so far: see `looks.py`
+        self.with_callbacks: set[object] = set()  # futures that have yet to call them
         self.in_steps: dict[str, list[Any]] = {}  # the futures of each step that is under way
         self.is_function = False  # its end is checked by whatever has called it
         self.refusal = ""  # why an adapter cannot continue a call, in this attempt or a later one
         self._earlier = EarlierCalls() if self._number == 1 else None
-        self._versions: CallVersions | None = None
+        self._stored_keys: StoredKeys | None = None
         self._unread: dict[str, bool | None] = {}  # whether it has failed; None: it has not ended
         self._asked: set[str] = set()
         self._overdue: set[str] = set()  # a wait for them has timed out
-        self._read: list[str] = []  # since the last future was named
-        self._newest = 0  # the latest attempt that made an outcome which was read
-        self._live: dict[str, int] = {}  # earlier calls, not made again, with their attempts
-        self._none_live_before = 0
-        self._replaced_calls: dict[JobId, tuple[JobId, ...]] | None = None
-        self._has_read_failure = self._has_new_failure = False
-        self._has_warned = self._has_calls = False
-        self.kept: set[str] = set()  # calls with `after=[]` that have not failed
-        self._handled: list[
-            BaseException
-        ] = []  # the latest errors that steps or calls were made for
-        self._steps_for: list[
-            BaseException | None
-        ] = []  # the same for the first two kinds of steps
+        self._replaced: dict[str, None] = {}  # earlier calls that may still run, and are made anew
+        self._has_read_failure = self._is_failure_unsent = False
+        self._has_new_failure = False  # since the last effect
+        self._has_calls = False  # whose steps would make it replay
+        self._failures: list[BaseException] = []  # of calls, which the task has read
+        self._kept_failures = 0  # how many of those an effect has followed
 
-    @property
-    def follows_failure(self) -> bool:
-        """Whether a call that this thread submits now may be the answer to a failure."""
-        return self._has_read_failure or bool(self._overdue) or sys.exception() is not None
+    def follows_failure(self, *, is_harmless: bool) -> bool:
+        """Tell whether an effect that begins now makes a replay meet the failures of calls again."""
+        if is_harmless or not (self._has_read_failure or self._overdue):
+            return False
+        with self._lock:
+            self._is_failure_unsent |= self._has_new_failure
+            self._has_new_failure, self._kept_failures = False, len(self._failures)
+        return True
 
-    def may_undo(self, *, is_independent: bool) -> bool:
-        """The same for a call of this kind. One with `after=[]` can undo only others of its kind."""
-        return self.follows_failure and (not is_independent or bool(self.kept))
+    def note_failure(self, error: BaseException) -> None:
+        """The task has got this error from a future."""
+        self._failures.append(error)
 
-    def note_step(self) -> bool:
-        """The task begins or replays a step. Returns whether it has read the failure of a call."""
+    def note_step(self, *, is_harmless: bool) -> bool:
+        """The task begins or replays a step. Returns `follows_failure`."""
+        self._watch_exit()
+        return self.follows_failure(is_harmless=is_harmless)
+
+    def _watch_exit(self) -> None:
         if not self._watches_exit and FOLDER_VARIABLE not in os.environ:
             self._watches_exit = True
             atexit.register(self._note_script_error)
-        error = sys.exception()
-        if not self._steps_for[1:] and not _is_among(error, self._steps_for):
-            self._steps_for.append(error)
-        return self._has_read_failure
 
-    def _note_handling(self) -> BaseException | None:
-        if (error := sys.exception()) is not None and not _is_among(error, self._handled):
-            self._handled = [*self._handled[-_HANDLED_MAX:], error]
-        return error
+    def stored_key(self, call: Any, *, above: str, part: str, work: str) -> str:
+        """Return the key that 0.7.0 gave the step, if any. This blocks, as `loaded_history` does."""
+        history = self.loaded_history()
+        if self._stored_keys is None:
+            return ""
+        if (key := self._stored_keys.find(call, above=above, part=part, work=work)) is None:
+            history.leave(
+                f"release 0.7.0 has recorded concurrent steps {call[0]!r}, which cannot be told apart",
+                hint="check their effects, and use `titan rerun --start-over`",
+            )
+        return key
 
     def note_raised(self, error: BaseException) -> None:
-        """The task's function has raised it. Records if steps or calls have cleaned up after it."""
-        if self.history.is_woken or self.history.is_unproven:
+        """The error ends the attempt. Records what a retry may get past."""
+        if self.history.is_woken or self.history.is_unproven or not self.history.has_effects:
             return  # The history stays as the earlier attempts have left it.
-        causes = error_chain(error, with_context=True)
-        is_alone = not self.kept and len(self._steps_for) == 1
-        is_alone = is_alone and _is_among(self._steps_for[0], causes)
-        if not (self._has_handled(causes) or (is_alone and self._has_calls)):
-            self._record_unhandled(causes if self._steps_for or self.kept else [])
-        elif self._has_calls or not is_alone:
-            key = CLEANUP_ALONE if is_alone else CLEANUP_AFTER_STEPS
-            name = f"cleanup after {type(error).__name__[:100]}"
-            key = key if self._steps_for or self.kept else ""
-            _blocking(functools.partial(_record_cleanup, key, name))
-
-    def _has_handled(self, causes: list[BaseException]) -> bool:
-        return any(_is_among(error, causes) for error in self._handled)
-
-    def _record_unhandled(self, causes: list[BaseException]) -> None:
-        self.history.note_unhandled(causes)
+        causes = error_chain(error, with_context=False)
+        kept = set(map(id, self._failures[: self._kept_failures]))
+        self.history.note_unhandled(causes, is_kept=not kept.isdisjoint(map(id, causes)))
         if self.history.must_flush:
             _blocking(self.history.flush)
 
@@ -154,52 +142,28 @@ class CallOrder:
         """At exit, record the exception that has ended a script. If that fails, its errors are kept."""
         error = getattr(sys, "last_value", None)
         if error is not None and current_order() is self and not self.history.is_in_child():
-            causes = error_chain(error, with_context=True)
             with contextlib.suppress(TitanError, RuntimeError):  # no thread may start now
-                if not self._has_handled(causes):
-                    self._record_unhandled(causes)
+                self.note_raised(error)
                 if isinstance(error, Conflict) and error.reason == "replay_diverged":
                     _blocking(_record_divergence)
 
-    def note_made(self, job: str) -> None:
-        """The task has made the call, in any way."""
-        self._unread[job], self._has_calls = None, True
-        if self._live:
-            with self._lock:
-                self._live.pop(job, None)
-
-    def note_direct(self, name: str) -> None:
-        """The task is about to call another one in its own process."""
-        if not self._shared.doing:
-            self._shared.direct_call = name
-            may_undo = self._note_handling() is not None and (
-                self._has_calls or bool(self._steps_for)
-            )
-            if self._earlier is None or self._replaced():
-                _blocking(self._await_replaced)
-            self.history.note_direct(name, may_undo=may_undo)
-            is_undoing = bool(self.kept) and self.follows_failure
-            self.history.note_undoing_call(f"{name}()", is_undoing=is_undoing)
-            self.before_own_effect(may_undo=may_undo and self._has_calls)
-
-    def before_own_effect(self, *, may_undo: bool = False) -> None:
-        """Of one that leaves no record."""
+    def before_cancel(self) -> None:
+        """Record what the task has observed, since it is about to cancel a call because of that."""
         self.history.commit()
-        if may_undo or self.must_flush:
-            _blocking(functools.partial(self.flush, may_undo=may_undo))
+        self.follows_failure(is_harmless=False)
+        if self.must_flush:
+            _blocking(self.flush)
 
     @property
     def must_flush(self) -> bool:
         """Whether an effect in this process has to wait for `flush`."""
-        return self.history.must_flush or self._has_new_failure or self._flushes > 0
+        return self.history.must_flush or self._is_failure_unsent or self._flushes > 0
 
-    async def flush(
-        self, cluster: Cluster, *, may_undo: bool = False, cleans_up: bool = False
-    ) -> None:
+    async def flush(self, cluster: Cluster, *, cleans_up: bool = False) -> None:
         """Records what the task has observed, before an effect in its own process."""
         with self._lock:
             self._flushes += 1
-            follows_failure, self._has_new_failure = may_undo or self._has_new_failure, False
+            follows_failure, self._is_failure_unsent = self._is_failure_unsent, False
         try:
             await self.history.flush(cluster, follows_failure=follows_failure, cleans_up=cleans_up)
         finally:
@@ -212,30 +176,9 @@ class CallOrder:
         found = (calls.get(JobId(job)) for job in jobs)
         return bool(calls) and all(one and one.is_over and not one.runs_again for one in found)
 
-    def refuse_repeat(self, id_below: Callable[[str], str]) -> None:
-        """Of a call with `after=[]`. `id_below` gives the id that it would have below another task."""
-        if not is_call(identity().job) or self._has_read_failure or sys.exception() is not None:
-            return
-        if self._replaced_calls is None:
-            self._replaced_calls = _blocking(read_earlier).replaced_calls
-        for task, calls in self._replaced_calls.items():
-            if (job := id_below(task)) in calls:
-                self.history.leave(
-                    f"{job} has after=[], but would run again, because its task was submitted anew",
-                    hint="give the call of that task after=[] too, and start a new run",
-                )
-
     def is_earlier(self, job: str) -> bool:
         """Whether an earlier attempt has made the call."""
         return self._earlier is not None and job in self._earlier.calls
-
-    def versions(self) -> CallVersions:
-        """Return the Pythons that have declared its calls. This blocks, as `loaded_history` does."""
-        if self._versions is None:
-            made = CallVersions(self.history, self._earlier or _blocking(self.load))
-            with self._lock:
-                self._versions = self._versions or made
-        return self._versions
 
     def note_asked(self, job: str) -> None:
         """The task waits for the call, or looks whether it has ended."""
@@ -252,8 +195,6 @@ class CallOrder:
     def note_ended(self, job: str, state: str, *, is_asked: bool = False) -> None:
         """Before the task can learn of it."""
         with self._lock:
-            if state != "COMPLETED":
-                self.kept.discard(job)
             if job in self._unread:
                 self._overdue.discard(job)
                 self._unread[job] = state not in ("COMPLETED", "CANCELLED")
@@ -266,93 +207,98 @@ class CallOrder:
             self._asked.discard(job)
             self._has_read_failure |= has_failed
             self._has_new_failure |= has_failed
-            if self._number > 1:
-                self._read.append(job)
 
-    def namer(self, *, is_future: bool, is_independent: bool) -> Callable[[str], str]:
+    def namer(self, *, is_future: bool, is_independent: bool) -> Namer:
         """Gives the id of a call that is submitted now, from that of `child_id`.
 
         `is_future`: it is from `task.submit`. `is_independent`: it has `after=[]`. Raises what reading
         from the cluster raises.
         """
-        earlier = self._earlier or _blocking(self.load)
-        if not is_independent or self.kept:
-            self._note_handling()
-        if not is_independent:
-            self._shared.repeats_after = self._shared.direct_call or self._shared.repeats_after
-        if self._replaced():
-            earlier = _blocking(self._await_replaced)
-        return self._namer(earlier, is_future=is_future, is_independent=is_independent)
+        if self._earlier is None or self._replaced:
+            _blocking(self._await_replaced)
+        return functools.partial(self._name, is_future=is_future, is_independent=is_independent)
 
-    def _namer(
-        self, earlier: EarlierCalls, *, is_future: bool, is_independent: bool
-    ) -> Callable[[str], str]:
-        newest = 0 if is_independent or not earlier.has_futures else self._newest_read(earlier)
-        salt = () if is_independent or earlier.first_attempt == 1 else (earlier.first_attempt,)
-        is_alert = is_independent and (self._has_read_failure or sys.exception() is not None)
-        place = self.history.place()
-        is_undoing = bool(place and self.kept) and self.follows_failure
-        is_handling = sys.exception() is not None
-
-        def name(base: str) -> str:
-            job = (
-                self._name(earlier, newest, salt, base)
-                if earlier.has_futures or is_future
-                else base
+    def _name(self, base: str, data: CallData, *, is_future: bool, is_independent: bool) -> str:
+        earlier, history = self._earlier, self.history
+        assert earlier is not None
+        is_on_path = not self._shared.replays
+        job = base = self._claim(base, data) if is_on_path else base
+        if earlier.has_futures or is_future:
+            is_anew = earlier.first_attempt > 1 and not is_independent
+            job = self._latest_variant(
+                earlier, variant_of(job, earlier.first_attempt) if is_anew else job
             )
-            if place and self.history.must_stop:
-                known = earlier.calls.get(JobId(job))
-                if known is None or known.runs_again:
-                    self.history.stop()
-            if self._shared.replays:
-                return job
-            if not is_alert:
-                self.history.note_call(base, job, place=place, is_known=self.is_earlier(job))
-            # Behind a tolerated failure, the next attempt may well have other arguments.
-            self.history.note_undoing_call(base.rpartition(".")[0], is_undoing=is_undoing)
-            if is_independent and not is_handling and (earlier.has_futures or is_future):
-                self.kept.add(job)
-            return job
+        known = earlier.calls.get(JobId(job))
+        if history.place() and history.must_stop and (known is None or known.runs_again):
+            history.stop()
+        if is_on_path:
+            is_harmless = self._is_alert(is_independent=is_independent)
+            history.note_call(
+                base, job, data=data, is_known=known is not None, is_harmless=is_harmless
+            )
+        self._unread[job], self._has_calls = None, True
+        return job
 
-        return name
+    def name_detached(self, base: str, data: CallData, *, is_independent: bool) -> tuple[str, bool]:
+        """As `History.note_detached`. This blocks, as `loaded_history` does."""
+        history, is_harmless = self.loaded_history(), self._is_alert(is_independent=is_independent)
+        base = self._claim(base, data, is_detached=True)
+        has_steps = bool(self._shared.recorded_steps or self._shared.begun_steps)
+        found = history.note_detached(
+            base,
+            data,
+            is_harmless=is_harmless,
+            may_replay=has_steps or self._has_calls or self._number > 1,
+            precedes_wait=self._stored_keys is not None and self._stored_keys.has_unreached_wait(),
+        )
+        self.follows_failure(is_harmless=is_independent)
+        return found
 
-    def _name(self, earlier: EarlierCalls, newest: int, salt: tuple[object, ...], job: str) -> str:
-        """That of the call's latest variant, or of the next one if that is older than attempt `newest`."""
-        job = variant_of(job, *salt) if salt else job
-        latest, following = job, job
+    def _claim(self, base: str, data: CallData, *, is_detached: bool = False) -> str:
+        self._watch_exit()
+        if self._shared.recorded_steps:  # Without any, a retry may well start afresh.
+            self.check_order()
+        return self.history.claim_call(base, data, is_detached=is_detached)
+
+    def check_order(self) -> None:
+        """As `History.check_order`. The task cannot complete after that error."""
+        try:
+            self.history.check_order()
+        except Conflict as error:
+            note_if_refusal(error)
+            raise
+
+    def _is_alert(self, *, is_independent: bool) -> bool:
+        """A replay that gets past an error may leave out the calls with `after=[]` that followed it."""
+        return is_independent and (self._has_read_failure or sys.exception() is not None)
+
+    def _latest_variant(self, earlier: EarlierCalls, job: str) -> str:
+        """Return the call's latest name, or a new one if a replaced attempt has left it failed."""
+        latest = following = job
         for number in itertools.count(1):
             if following not in earlier.calls:
                 break
             latest, following = following, variant_of(job, -number)
-        known = earlier.calls.get(JobId(latest))
-        if known is None:
+        if (known := earlier.calls.get(JobId(latest))) is None:
             return latest
         self.history.calls_differ |= known.is_outdated
         # Running it again in place would also run the replaced calls that take its result.
         is_left_behind = known.runs_again and known.attempt < earlier.first_attempt
-        if known.has_steps or (known.attempt >= newest and not is_left_behind):
-            return latest
-        self.history.calls_differ |= not known.runs_again
-        if not known.runs_again and not self._has_warned:
-            self._has_warned = True
-            name = self._shared.direct_call if earlier.has_steps else ""
-            cause = f"the direct call of {name}" if name else "a call or a step before it"
-            warn("repeated_call", f"call {latest} runs again, because {cause} has", once=False)
-        return following
+        return following if is_left_behind and not known.has_steps else latest
 
     async def name_graph(self, cluster: Cluster, graph: Pipeline) -> None:
         """The same for the calls of a graph, which count from now and not from when they were added."""
-        self._shared.repeats_after = self._shared.direct_call or self._shared.repeats_after
-        earlier = await self._await_replaced(cluster)
+        await self._await_replaced(cluster)
         names: dict[str, str] = {}
         for node in graph:
-            is_independent = node.task.task_options.get("after") == []
-            namer = self._namer(earlier, is_future=False, is_independent=is_independent)
             new = [names[one.id] for one in node.parents if names[one.id] != one.id]
-            names[node.id] = namer(variant_of(node.id, *new) if new else node.id)
-            self.note_made(names[node.id])
-        if earlier.has_futures:
-            graph.rename(names)
+            names[node.id] = self._name(
+                variant_of(node.id, *new) if new else node.id,
+                graph.data_of(node).after(names[one.id] for one in node.parents),
+                is_future=False,
+                is_independent=node.task.task_options.get("after") == [],
+            )
+        graph.rename(names)
 
     def loaded_history(self) -> History:
         """Return the history once it is loaded. This blocks, so the client's loop must not call it."""
@@ -367,22 +313,28 @@ class CallOrder:
         found, me = await read_earlier(cluster), identity()
         if await has_old_records(cluster, found, run=me.run, job=me.job):
             await hold(cluster, found)
-            self.history.leave("its records are of edition 1 or 2", hint="start a new run")
+            self.history.leave("an earlier release has written its records", hint="start a new run")
+        stored_keys = await read_stored_keys(cluster, found, run=me.run, job=me.job)
         with self._lock:
             if self._earlier is None:
+                self._stored_keys = stored_keys
                 self.history.load(found)
                 if (found.history or found.has_steps) and not self.is_function:
                     atexit.register(_finish_script, self.history)
-                self._earlier = found
                 calls = found.calls if found.has_futures else {}
-                self._live = {job: call.attempt for job, call in calls.items() if call.is_live}
+                self._replaced = {
+                    job: None
+                    for job, call in calls.items()
+                    if call.is_live and call.attempt < found.first_attempt
+                }
+                self._earlier = found
                 if calls and found.first_attempt == self._number:
                     warn(
                         "repeated_call",
                         f"attempt {self._number} of the task makes its calls anew",
                         once=False,
                     )
-                if found.kept_failure and not found.cleanup:
+                if found.kept_failure:
                     warn(
                         "kept_outcome",
                         f"call {found.kept_failure} keeps its failure, because the task has gone "
@@ -391,22 +343,10 @@ class CallOrder:
                     )
             return self._earlier
 
-    def _replaced(self) -> list[str]:
-        """The calls of earlier attempts that may still run, and that this one cannot reuse."""
-        if not self._live or self._earlier is None:
-            return []
-        with self._lock:
-            oldest = max(self._newest_read(self._earlier), self._earlier.first_attempt)
-            if oldest <= self._none_live_before:
-                return []
-            if not (found := [job for job, made in self._live.items() if made < oldest]):
-                self._none_live_before = oldest
-            return found
-
     async def _await_replaced(self, cluster: Cluster) -> EarlierCalls:
         """Returns the earlier calls, as they have ended."""
         earlier, run = await self.load(cluster), RunId(identity().run)
-        if not (jobs := self._replaced()):
+        if not (jobs := list(self._replaced)):
             return earlier
         warn(
             "earlier_call_runs",
@@ -420,58 +360,14 @@ class CallOrder:
         self.history.note_late_step(now)
         with self._lock:
             for job in map(JobId, jobs):
-                self._live.pop(job, None)
+                self._replaced.pop(job, None)
                 earlier.calls[job] = now.calls.get(job, earlier.calls[job])
         return earlier
-
-    def _newest_read(self, earlier: EarlierCalls) -> int:
-        step = current_step.get()
-        with self._lock:
-            for job in self._read:
-                known = earlier.calls.get(JobId(job))
-                attempt = self._number if known is None or known.runs_again else known.attempt
-                self._newest = max(self._newest, attempt)
-            self._read.clear()
-            is_behind_direct = self._shared.direct_call and earlier.has_steps
-            is_behind_code = is_behind_direct or (step not in ("", *earlier.replayed_steps))
-            return self._number if is_behind_code and earlier.has_futures else self._newest
-
-    async def warn_of_outdated(self, cluster: Cluster, jobs: Iterable[str]) -> None:
-        """Of calls that `namer` has left as they are."""
-        if self._number == 1 or self._has_warned:
-            return
-        earlier = await self.load(cluster)
-        newest = 0 if earlier.has_futures else self._newest_read(earlier)
-        for job in jobs:
-            known = earlier.calls.get(JobId(job))
-            if known is not None and not known.runs_again and known.attempt < newest:
-                self._has_warned = True
-                warn(
-                    "kept_outcome",
-                    f"call {job} keeps its result of attempt {known.attempt}, although a call "
-                    "before it has run since. If it reads what that one writes, pass it that "
-                    "result or use task.submit",
-                    once=False,
-                )
-                return
 
 
 def moved(recorded: R) -> R:
     """Return a recorded value with this attempt's folders in place of earlier ones."""
     return order.history.move(recorded) if (order := current_order()) else recorded
-
-
-def _is_among(error: BaseException | None, errors: Iterable[BaseException | None]) -> bool:
-    return any(one is error for one in errors)
-
-
-async def _record_cleanup(key: str, name: str, cluster: Cluster) -> None:
-    """`key` says what it means for the task's own steps. Those of its calls rule out a start over too."""
-    earlier = await read_earlier(cluster)
-    key = CLEANUP_AFTER_STEPS if STEP_BELOW in earlier.history else key
-    if key and earlier.has_futures:
-        cleanup = RecordStep(key=key, name=name, work=__name__)
-        await cluster.write(cleanup, attempt=AttemptId(identity().attempt))
 
 
 async def _record_divergence(cluster: Cluster) -> None:
@@ -536,20 +432,11 @@ def _finish_script(history: History) -> None:
         os._exit(1)
 
 
-def prepare_attempt() -> str:
-    """Before the function of a task that has made futures earlier. Returns why it must not run."""
+def prepare_attempt() -> None:
+    """Before the function of a task that has earlier calls or a history."""
     order = _of(identity().attempt)
     order.is_function = True
-    cleanup = _blocking(order._await_replaced).cleanup
-    if order.history.has_undone:
-        return f"the task cannot be replayed: {UNDONE}. Start a new run"
-    if cleanup:
-        return (
-            f"the task cannot be replayed: its {cleanup} may have undone steps or calls with "
-            "after=[], which never run again. Start a new run. A call that undoes nothing, such as an "
-            "alert, can have after=[]"
-        )
-    return ""
+    _blocking(order._await_replaced)
 
 
 def _blocking(work: Callable[[Cluster], Coroutine[Any, Any, R]]) -> R:

@@ -1,8 +1,9 @@
 """Names the calls of a task in its run. A later attempt that makes a call again gives it the same name, and
 so finds what the first one left.
 
-A call is known by its parent, its function and options, its arguments, the files that the attempt has
-changed, and how many equal calls the attempt has made before: the attempt may go another way in between.
+A call is known by its parent, its enclosing step, its function and options, its arguments, the files that
+the attempt has changed, and how many equal calls the attempt has made before. A replay also finds it by its
+data: see `call_entries.py`.
 """
 
 from __future__ import annotations
@@ -11,24 +12,68 @@ import functools
 import hashlib
 import itertools
 import re
-from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 
 from titan.calls import maps
 from titan.calls.arguments import is_reused
 from titan.common.singletons import attempt_variables, per_attempt
-from titan.ids import JobId
-from titan.sdk.fingerprint import Walk
+from titan.ids import Digest, JobId
+from titan.sdk.fingerprint import DataWalk, Walk, digest
+from titan.sdk.task.context import current_step, part_here
 
 if TYPE_CHECKING:
     from titan.spec.model import JobSpec
 
 _KEY_CHARS: Final = 12
+_DATA_CHARS: Final = 10
 _ID_CHARS: Final = 120  # with room for a number
 _ARGUMENT_DEPTH: Final = 2  # of the positional arguments in `pickled`
 _encoder = msgspec.msgpack.Encoder(order="sorted")
+
+
+class CallData(NamedTuple):
+    """Stands for a call without its code. `is_whole`: no other call can have the same."""
+
+    digest: str
+    is_whole: bool
+
+    def after(self, parents: Iterable[str]) -> CallData:
+        """Return that of the call with these parents, once they have their final names."""
+        found = digest(self.digest.encode(), *map(str.encode, parents))
+        return self._replace(digest=found.hex()[:_DATA_CHARS])
+
+
+Namer = Callable[[str, CallData], str]
+
+
+def data_of(
+    spec: JobSpec, name: str, *, values: Sequence[object], named: Mapping[str, object], files: bytes
+) -> CallData:
+    """Return that of a call with these arguments. A delay may be computed from the time."""
+    options = msgspec.structs.replace(spec, call=None, depends_on=(), bundle=Digest(""), delay_ms=0)
+    arguments = [*values, *(part for pair in sorted(named.items()) for part in pair)]
+    parts = [
+        maps.once(value, "data", functools.partial(_data_of, value))
+        if is_reused(value)
+        else _data_of(value)
+        for value in arguments
+    ]
+    head = name.encode(), _encoder.encode(options), files, _scope()
+    found = digest(*head, *(content for content, _ in parts))
+    return CallData(found.hex(), all(is_whole for _, is_whole in parts))
+
+
+def _data_of(value: object) -> tuple[bytes, bool]:
+    walk = DataWalk()
+    return walk.content(value), walk.is_whole
+
+
+def _scope() -> bytes:
+    """A replay skips the calls of finished steps, so each step counts its own."""
+    return f"{current_step.get()}{part_here()}".encode(errors="replace")
 
 
 def child_id(
@@ -51,7 +96,7 @@ def id_below(parent: str, *, spec: JobSpec, name: str, pickled: object, files: b
         call = spec.call.without_arguments(instead=_CallWalk().content(pickled))
         spec = msgspec.structs.replace(spec, call=call)
     made = hashlib.sha256(parent.encode() + b"\0" + name.encode() + b"\0" + _encoder.encode(spec))
-    made.update(files)
+    made.update(files + _scope())
     key = made.hexdigest()[:_KEY_CHARS]
     found = f"{parent}.{name}.{key}"
     if len(found) > _ID_CHARS:  # deep below others: the key knows the parent

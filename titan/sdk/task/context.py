@@ -9,7 +9,6 @@ import datetime
 import json
 import math
 import os
-from collections import Counter
 from collections.abc import Callable, Mapping
 from contextvars import ContextVar
 from pathlib import Path
@@ -92,10 +91,6 @@ class Shared:
         self.recorded_steps: set[str] = set()  # keys; these two count toward the job's limit
         self.begun_steps: set[str] = set()
         self.background_locks: set[str] = set()  # claims that can end while the main thread waits
-        self.waited: Counter[str] = Counter()  # equal waits so far
-        self.direct_call = ""  # the latest task that was called directly, outside a step
-        self.repeats_after = ""  # such a task, if calls have followed it
-        self.has_raced = False  # its futures, against others that no history records
         self.find_part: Callable[[], str] = str  # see `_find_parts_with`
         self.is_generator = self.uses_checkpoint = False
         self.flush_items: Callable[[], object] = (

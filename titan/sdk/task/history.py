@@ -1,6 +1,6 @@
 """What a task has observed and done, so that a replay takes the same path or fails.
 
-*Effects* are steps, submitted calls and consumed signals. *Observations* are what timing or luck decides:
+*Effects* are steps, calls of any kind and consumed signals. *Observations* are what timing or luck decides:
 which futures had ended (`looks.py`), the order of concurrent steps (`turns.py`), and *mishaps*: errors of
 steps, cancellations and timeouts. They are recorded before the next effect, and a replay gets them again.
 Later ones are forgotten, so that a retry can get past the error that ended the attempt.
@@ -18,7 +18,6 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import os
-import sys
 import threading
 import time
 import weakref
@@ -37,19 +36,22 @@ from titan.api.steps import (
     DEAD_END,
     HISTORY_FULL,
     LATE_STEP,
+    PLAIN_KEYS,
     POSITION_ENTRY,
     SIGNAL_ENTRY,
     STEP_ENTRY,
     STOP_ENTRY,
-    UNDOING_ENTRY,
     WENT_ON,
     RecordStep,
 )
 from titan.calls import exceptions
 from titan.common.singletons import is_main_thread
 from titan.errors import Conflict, TaskCancelled
-from titan.ids import AttemptId
+from titan.ids import AttemptId, new_run_id
+from titan.limits import HISTORY_ENTRIES_DUE_MAX
 from titan.sdk.task import scripts
+from titan.sdk.task.call_entries import CallEntries, entry_of, target_of
+from titan.sdk.task.children import CallData
 from titan.sdk.task.context import REPLAYER_ATTEMPT, current_step, identity, part_here, shared_by
 from titan.sdk.task.files.places import Move, places
 from titan.sdk.task.retried_errors import ERROR, RetriedErrors, restored
@@ -62,17 +64,25 @@ if TYPE_CHECKING:
 
 _TIMEOUTS: Final = "w "  # how many equal waits in a row
 _MISHAPS: Final = (ERROR, _TIMEOUTS, CANCELLED)  # without a value, it is retried
-_HANDLING: Final = "h "  # before the key of a mishap or step: a step ran while an error was handled
+_HANDLING: Final = "h "  # before the entry of a step that has handled an error
 _OPTIONAL: Final = b"r"  # in such an entry: a replay may leave the step out
+RACE: Final = "r "  # before the answers of one `wait` or `as_completed`
 _PLACE: Final = "place "  # before the path of a folder; the value is its label
-_UNDONE: Final = UNDOING_ENTRY + "!"  # the attempt that made such a call while it handled an error
+_DETACHED: Final = "d "  # before a script's tag and a call's name; the value has its run
 _MAIN, _BESIDE = b"m", b"b"  # how the value of an effect begins. Without one, it is only known
+_INSIDE: Final = b"i"  # the same for a call that a replay need not reach
+_HAS_STORED_KEYS: Final = b"stored"  # in `PLAIN_KEYS`: see `stored_keys.py`
 _HINT: Final = (
     "get times, random values and data that may change from a step, or give the step a key; "
-    "if the version of Python has changed, keep the earlier one on the worker's PATH, or go back to it; "
     "`titan rerun --start-over` runs all steps again"
 )
-UNDONE: Final = "its answer to an error may have undone calls with after=[], which never run again"
+UNRECORDED_ORDER: Final = (
+    "the task has seen in which order its calls end, in a way that Titan cannot record for a retry"
+)
+ORDER_HINT: Final = (
+    "import wait and as_completed from titan.sdk, and use those in place of concurrent.futures, "
+    "client.as_completed and add_done_callback; or move that code into a step"
+)
 _STOPPED: Final = "an earlier attempt has begun to undo its steps"
 _NEW_RUN: Final = "start a new run, or use `titan rerun --start-over`"
 _KEPT: Final = "keeps this error, since the task has gone on from it"
@@ -95,13 +105,16 @@ class History:
         self.recorded: dict[str, bytes] = {}  # by earlier attempts
         self.may_skip = False  # the task resumes from state of its own
         self.calls_differ = False  # a call has run again on purpose, and may give other values
-        self.has_undone = False  # it starts over, but calls that are kept may have been undone
+        self.unrecorded_orders = 0  # how often it has seen one: see `looks.py`
         self._seen: dict[str, bytes] = {}  # since the last effect
         # The cluster may not have these yet. A later attempt has to check the records first.
-        self._due: dict[str, bytes] = {CURRENT_ENTRY: b""} if self._number == 1 else {}
+        self._due: dict[str, bytes] = {}
+        if self._number == 1:
+            self._due = {CURRENT_ENTRY: b"", PLAIN_KEYS: b""}
         self._must_flush = False
         self._unreached: dict[str, str] = {}  # recorded effects, with their names for people
         self._unreached_main: dict[str, None] = {}
+        self._calls = CallEntries({})
         self._calls_by_name: dict[str, list[str]] = {}
         self._with_steps: dict[str, None] = {}  # unreached calls that must not be made anew
         self._objects: dict[str, str] = {}  # the keyed objects of those calls, by entry
@@ -125,12 +138,18 @@ class History:
         self._stops: set[str] = set()  # unreached compensations that a stopped attempt has begun
         self._enclosing: tuple[str, ...] = ()  # unfinished steps with recorded ones inside
         self._has_stopped = False
+        self._is_stored = False  # a release up to 0.7.0 has recorded all of it
+        self.has_stored_races = False  # with answers of `concurrent.futures`
 
     def load(self, earlier: EarlierCalls) -> None:
         """Before anything else in a later attempt."""
-        self.recorded = earlier.history
+        self.recorded, self._calls = earlier.history, CallEntries(earlier.history)
         if CURRENT_ENTRY not in self.recorded:
             self.keep(CURRENT_ENTRY, b"")
+        if PLAIN_KEYS not in self.recorded:
+            self._is_stored = has_stored_keys(earlier)
+            self.has_stored_races = any(key.startswith(RACE) for key in self.recorded)
+            self.keep(PLAIN_KEYS, _HAS_STORED_KEYS if self._is_stored else b"")
         self.checks_replay, self.is_woken = earlier.checks_replay, earlier.cleans_up
         self._enclosing = earlier.replayed_steps
         self._has_checkpoint = earlier.has_checkpoint
@@ -141,12 +160,6 @@ class History:
         self._load_signals(earlier)
         again = (key for key in earlier.replayed_steps if not self.recorded.get(ERROR + key))
         self.turns.load(self.recorded, effects=self._unreached, steps={"", *again})
-        for key, value in self.recorded.items():
-            if key == _UNDONE and value:
-                self.has_undone = int(value) < earlier.first_attempt
-            elif key.startswith(UNDOING_ENTRY) and value and earlier.has_futures:
-                name = value.decode()
-                self._unreached[key] = f"{name}, which may have undone calls with after=[],"
 
     def note_late_step(self, earlier: EarlierCalls) -> None:
         """Rule out new effects if a call that the task was about to repeat has recorded a step."""
@@ -173,7 +186,7 @@ class History:
         has_one_path = earlier.has_futures or earlier.checks_replay
         calls = {job.rpartition(".")[2]: job for job in earlier.calls if has_one_path}
         for key, value in self.recorded.items():
-            if key.startswith(STEP_ENTRY) and value:
+            if key.startswith(STEP_ENTRY) and value and not key.endswith("()"):  # no direct call
                 tag = scripts.name_and_tag(value[1:])[1]
                 if tag == self._tag or self._attempt == REPLAYER_ATTEMPT:
                     self._expect_step(key)
@@ -181,8 +194,9 @@ class History:
                     self._foreign[key] = tag
                 elif has_one_path:
                     self._expect_step(key)
-            elif key.startswith(CALL_ENTRY):
-                job = calls.get(value[1:].decode())
+            elif key.startswith(CALL_ENTRY) and value:
+                self._calls.add(key, value)
+                job = None if value.startswith(_INSIDE) else calls.get(target_of(value))
                 if job and earlier.calls[job].has_steps:
                     self._expect(key, f"call {job}")
                     self._with_steps[job] = None
@@ -193,14 +207,25 @@ class History:
         for job, call in earlier.calls.items():  # also inside steps
             if call.has_steps and (call.runs_again or not call.is_over):
                 self._with_steps[job] = None
+        self._load_detached()
         self._load_compensations(without=self._foreign)
         is_alone = (has_one_path or self._has_own_steps) and not self._foreign
         self.turns.is_loose = earlier.has_checkpoint or not is_alone
 
+    def _load_detached(self) -> None:
+        """Each script of a command has its own. The replayer runs the first that has any."""
+        if self._attempt == REPLAYER_ATTEMPT:
+            tags = (key.split(" ")[1] for key in self.recorded if key.startswith(_DETACHED))
+            self._tag = next(tags, "")
+        for key, value in self.recorded.items():
+            if key.startswith(f"{_DETACHED}{self._tag} ") and not self._has_checkpoint:
+                self._calls.add(key, value)
+                if not value.startswith(_INSIDE):
+                    self._expect(key, f"detached call {target_of(value)}")
+
     def _expect_step(self, entry: str) -> None:
         self._has_own_steps = True
-        is_direct_call = entry.endswith("()")  # of a task, which cannot declare anything
-        if is_direct_call or self.recorded.get(_HANDLING + entry) != _OPTIONAL:
+        if self.recorded.get(_HANDLING + entry) != _OPTIONAL:
             self._expect(entry, f"step '{scripts.name_and_tag(self.recorded[entry][1:])[0]}'")
 
     def _expect(self, entry: str, name: str) -> None:
@@ -223,6 +248,7 @@ class History:
             for entry in [entry for entry, other in self._foreign.items() if other == tag]:
                 del self._foreign[entry]
                 self._expect_step(entry)
+            self._load_detached()
             self._load_compensations(without=self._foreign)
         elif scripts.is_same_command(tag, self._tag):  # They may have started in another order.
             self._unreached, self._unreached_main = {}, {}
@@ -279,10 +305,6 @@ class History:
         entries = STEP_ENTRY + key, ERROR + key, CANCELLED + turn_key
         return key in self._enclosing or any(entry in self.recorded for entry in entries)
 
-    def has_outcome(self, key: str) -> bool:
-        """Tell whether a step without a result has a recorded error, or recorded steps inside it."""
-        return key in self._enclosing or bool(self.recorded.get(ERROR + key))
-
     def check_proven(self, what: str) -> None:
         """Raise `Conflict` if `is_unproven`, because the task is about to have this new effect."""
         with self._lock:
@@ -304,8 +326,11 @@ class History:
 
     def is_in_child(self) -> bool:
         """Whether the task has started this process, and so cannot see what it reaches."""
-        started = sys.modules.get("multiprocessing.process")
-        return os.getpid() != self._pid or bool(started and started.parent_process())
+        return os.getpid() != self._pid or scripts.is_started_process()
+
+    def can_record(self) -> bool:
+        """Tell whether this process has a history, which those of a multi-node job do not."""
+        return "TITAN_HOSTS" not in os.environ and not self.is_in_child()
 
     def observe(self, key: str, value: bytes = b"") -> None:
         """To be recorded if an effect follows."""
@@ -372,24 +397,22 @@ class History:
         self.commit()
         return self.due() | {f"{_scoped(SIGNAL_ENTRY, name)} {seq}": signal}
 
-    def note_undoing_call(self, name: str, *, is_undoing: bool) -> None:
-        """Once a function may have undone calls that are kept, every attempt must call it.
-
-        If the task was handling an error, it must not start over at all: it would repeat the failed
-        call after its compensation, or compensate twice.
-        """
+    def claim_call(self, base: str, data: CallData, *, is_detached: bool = False) -> str:
+        """Return the name that an earlier attempt gave this call, or else one that no other call has."""
+        prefix = f"{_DETACHED}{self._tag} " if is_detached else CALL_ENTRY
         with self._lock:
-            if self.has_undone:
-                self.leave(UNDONE, hint="start a new run; steps can finish a compensation")
-            if self._unreached:
-                self._unreached.pop(UNDOING_ENTRY + name, None)
-            key, value = UNDOING_ENTRY + name, name.encode(errors="replace")
-            if is_undoing and sys.exception() is not None:
-                key, value = _UNDONE, b"%d" % identity().number
-            if is_undoing and not self.recorded.get(key):
-                self._due[key], self._must_flush = value, True
+            due = next(iter(self._unreached_main), "") if self.place() == _MAIN else ""
+            found = self._calls.claim(base, data, prefix=prefix, due=due)
+            if found is None:
+                self.leave(
+                    f"it has submitted calls like {base} on another version of Python",
+                    hint="retry it on a worker with that version",
+                )
+            return found
 
-    def note_call(self, base: str, job: str, *, place: bytes, is_known: bool) -> None:
+    def note_call(
+        self, base: str, job: str, *, data: CallData, is_known: bool, is_harmless: bool
+    ) -> None:
         """`job` is the call's id, and `base` the same without variants. Raises `Conflict` off the path."""
         name, _, tail = base.rpartition(".")
         with self._lock:
@@ -403,17 +426,57 @@ class History:
                 if other.rpartition(".")[0] == name:
                     self.leave(f"call {job} would repeat the steps of {other}", hint=_NEW_RUN)
             if not is_known and not self.calls_differ:
-                self._check_new(key, f"submits {job}", place)
-            self.commit()
-            if place:
-                self._due[key] = place + job.rpartition(".")[2].encode()
+                self._check_new(key, f"submits {job}", self.place())
+            self._begin_call(key, job.rpartition(".")[2], data=data, is_harmless=is_harmless)
 
-    def expects_call_like(self, job: str) -> bool:
-        """Tell whether the replay has yet to reach a call of the same task."""
-        start = f"call {job.rpartition('.')[0]}."
+    def note_detached(
+        self, base: str, data: CallData, *, is_harmless: bool, may_replay: bool, precedes_wait: bool
+    ) -> tuple[str, bool]:
+        """Return the run of a detached call, and whether an earlier attempt has gone on from sending it.
+
+        Until the task `may_replay`, the entry waits for its first record. Up to release 0.7.0, such a
+        call left no entry, and only a later step or wait shows that it was sent. Raises as `note_call`.
+        """
+        key = f"{_DETACHED}{self._tag} {base.rpartition('.')[2]}"
         with self._lock:
-            names = () if self.may_skip or self.calls_differ else self._unreached.values()
-            return any(name.startswith(start) for name in names)
+            self._reach(key)
+            place, recorded = self.place(), self.recorded.get(key)
+            is_same_path = not (self.checks_replay or self.may_skip)
+            is_known = recorded is not None or (self._is_stored and is_same_path)
+            has_gone_on = (
+                is_known and place == _MAIN and bool(self._unreached_main or precedes_wait)
+            )
+            if recorded is None and not has_gone_on:
+                if place and self.must_stop:
+                    self.stop()
+                self._check_new(key, f"submits {base.rpartition('.')[0]} detached", place)
+                self._must_flush |= may_replay or len(self._due) >= HISTORY_ENTRIES_DUE_MAX
+            run = new_run_id() if recorded is None else target_of(recorded)
+            self._begin_call(key, run, data=data, is_harmless=is_harmless)
+            return run, has_gone_on
+
+    def before_suspension(self) -> None:
+        """The resumed task has to get to the same waits, and to find its detached calls."""
+        with self._lock:
+            self.commit()
+            self._must_flush |= any(key.startswith(_DETACHED) for key in self._due)
+
+    def _begin_call(self, key: str, target: str, *, data: CallData, is_harmless: bool) -> None:
+        place = self.place()
+        if not is_harmless:
+            mishaps = (entry for entry in self._seen if entry.startswith(_MISHAPS))
+            self._errors.begin_call(is_sequential=place == _MAIN, mishaps=mishaps)
+        self.commit()
+        if not self.is_in_child():
+            self._due |= self._calls.python_entry()
+            self._due[key] = entry_of(
+                target, data, place=_INSIDE if is_harmless else place or _INSIDE
+            )
+
+    def check_order(self) -> None:
+        """Raise `Conflict` before an effect that may depend on an order which a retry could not repeat."""
+        if self.unrecorded_orders and self.place():
+            raise Conflict(UNRECORDED_ORDER, hint=ORDER_HINT, reason="unrecorded_order")
 
     def check_key(self, name: str) -> None:
         """A call of this object has left the path. Raise a better `Conflict` if its key is why."""
@@ -450,18 +513,21 @@ class History:
                 raise
             self._errors.note_standing(doing)
             if not is_known:
-                self._note_beginning(doing, name)
+                self._note_beginning(doing)
                 if doing.is_sequential and not self._was_left(doing):
                     self.check_compensations(doing.scope, only_sequential=True)
 
     def _note_on_path(self, doing: Doing, name: str, *, is_known: bool) -> None:
         """Note whether a replay has to reach the step, and whether it has come here as before."""
         entry = STEP_ENTRY + doing.key
-        has_handled = self.recorded.get(_HANDLING + entry) == b"" and not self._has_checkpoint
-        if doing.is_harmless and (doing.handled is not None or has_handled):
+        if doing.is_harmless and doing.handled is not None:
             self.keep(_HANDLING + entry, _OPTIONAL)
-        elif has_handled and doing.handled is None:
-            self._has_stopped = True  # It has got past an error that this step has answered.
+        elif doing.undoes and doing.handled is not None:
+            self.keep(_HANDLING + entry, b"")
+        elif doing.undoes and self.recorded.get(_HANDLING + entry) == b"":
+            self._has_stopped |= (
+                not self._has_checkpoint
+            )  # It is past the error that this has answered.
         if (
             doing.place
             and is_known
@@ -481,15 +547,10 @@ class History:
         elif error:
             self.leave(f"step '{name}' had failed with an error that could not be recorded")
 
-    def _note_beginning(self, doing: Doing, name: str) -> None:
+    def _note_beginning(self, doing: Doing) -> None:
         """Tell the cluster what it must know even if this step is never recorded."""
-        may_undo = doing.handled is not None
-        for one in [one for one in self._seen if may_undo and one.startswith(_MISHAPS)]:
-            self._seen[_HANDLING + one] = b""
         self.commit()
-        if may_undo and (doing.place or doing.undoes):
-            self._note_undoing(doing.key, name, doing.place, is_harmless=doing.is_harmless)
-        elif doing.place == _MAIN:  # a stream is recorded after later effects
+        if doing.place == _MAIN:  # a stream is recorded after later effects
             self._due[STEP_ENTRY + doing.key] = b""
         self._must_flush |= bool(doing.undoes)  # which a superseded attempt must not run
         if self._went_on or WENT_ON in self.recorded:
@@ -502,24 +563,6 @@ class History:
         has_begun = STEP_ENTRY + doing.key in self.recorded
         was_cancelled = bool(self.recorded.get(CANCELLED + doing.turn_key))
         return was_cancelled or (has_begun and ERROR + doing.key not in self.recorded)
-
-    def note_direct(self, name: str, *, may_undo: bool) -> None:
-        """A task is about to be called in this process. `may_undo`: while an error is handled."""
-        with self._lock:
-            self._reach(f"{STEP_ENTRY}{name}()")
-            if self._left:
-                self.leave(self._left)
-            if may_undo and self.recorded.get(f"{STEP_ENTRY}{name}()") is None:
-                self._note_undoing(f"{name}()", name, _BESIDE)
-
-    def _note_undoing(
-        self, key: str, name: str, place: bytes, *, is_harmless: bool = False
-    ) -> None:
-        """It counts from its start, because the error need not occur again."""
-        if place:
-            self._due[STEP_ENTRY + key] = place + scripts.tagged(name, self._tag)
-        self._due[_HANDLING + STEP_ENTRY + key] = _OPTIONAL if is_harmless else b""
-        self._must_flush = True
 
     def with_step(self, key: str, name: str, *, place: bytes) -> dict[str, bytes]:
         """What the record of a step carries."""
@@ -546,8 +589,11 @@ class History:
                 why = f"it goes on without step '{owed}', which has undone earlier steps"
                 self.leave(why, hint=_NEW_RUN)
 
-    def note_unhandled(self, causes: list[BaseException]) -> None:
-        """Let the next attempt retry what has led to the error that ends this one."""
+    def note_unhandled(self, causes: list[BaseException], *, is_kept: bool) -> None:
+        """Let the next attempt retry what has led to the error that ends this one.
+
+        `is_kept`: it is the failure of a call, from which the task has gone on.
+        """
         with self._lock:
             if self._left or not causes:
                 return
@@ -556,7 +602,7 @@ class History:
                 self._due[entry], self._must_flush = b"", True
             for entry in optional:
                 self._due[_HANDLING + entry], self._must_flush = _OPTIONAL, True
-            if not retried and self._errors.keeps(causes[0]):
+            if is_kept or (not retried and self._errors.keeps(causes[0])):
                 self._due[DEAD_END], self._must_flush = b"%d" % self._number, True
 
     def _check_new(self, key: str, what: str, place: bytes) -> None:
@@ -649,6 +695,12 @@ class History:
             if (value := self.recorded.get(f"{prefix}{number}")) is None:
                 return
             yield value.decode()
+
+
+def has_stored_keys(earlier: EarlierCalls) -> bool:
+    """Tell whether a release up to 0.7.0 may have recorded steps or waits of the task."""
+    has_records = bool(earlier.history or earlier.has_steps)
+    return earlier.history.get(PLAIN_KEYS, _HAS_STORED_KEYS) == _HAS_STORED_KEYS and has_records
 
 
 def how_to_go_back() -> str:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections.abc import AsyncIterator
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
@@ -15,13 +16,23 @@ from msgspec.structs import replace
 from titan.api import old_records
 from titan.api.calls import EarlierCalls
 from titan.api.jobs import GetJobSpec
-from titan.api.steps import HISTORY_FULL, GetStepValues, RecordStep, StepValue
+from titan.api.steps import (
+    HISTORY_FULL,
+    PLAIN_KEYS,
+    GetStepValues,
+    ListSteps,
+    RecordStep,
+    StepValue,
+    StepView,
+)
 from titan.api.waits import SuspendAttempt, Wait
 from titan.common.user_log import warn
 from titan.errors import UserError
 from titan.ids import AttemptId, JobId, RunId
 from titan.limits import HELD_TASK_RETRY_MS
 from titan.sdk.task.context import identity
+from titan.sdk.task.history import has_stored_keys
+from titan.sdk.task.stored_keys import StoredKeys
 from titan.spec import editions
 from titan.spec.model import JobSpec
 
@@ -37,6 +48,10 @@ async def has_old_records(cluster: Cluster, earlier: EarlierCalls, *, run: str, 
 
     if old_records.has_old_entries(earlier.history):
         return True
+    if PLAIN_KEYS not in earlier.history:
+        stored = await read_stored_keys(cluster, earlier, run=run, job=job)
+        if stored is not None and stored.is_ambiguous():
+            return True
     if old_records.is_checked(earlier.history):
         return False
     call = old_records.first_reused_call(earlier)
@@ -53,6 +68,24 @@ async def has_old_records(cluster: Cluster, earlier: EarlierCalls, *, run: str, 
                 return True
         query = replace(query, after=steps[-1].key)
     return False
+
+
+async def read_stored_keys(
+    cluster: Cluster, earlier: EarlierCalls, *, run: str, job: str
+) -> StoredKeys | None:
+    """Return the keys of the job's steps from releases up to 0.7.0, if it has any."""
+    if not has_stored_keys(earlier):
+        return None
+    query = ListSteps(run=RunId(run), job=JobId(job))
+    steps = [step async for step in _pages(cluster, query)] if earlier.has_steps else []
+    return StoredKeys(earlier, steps)
+
+
+async def _pages(cluster: Cluster, query: ListSteps) -> AsyncIterator[StepView]:
+    while page := await cluster.read(query, list[StepView]):
+        for step in page:
+            yield step
+        query = replace(query, after=page[-1].key)
 
 
 async def hold(cluster: Cluster, earlier: EarlierCalls) -> None:

@@ -181,36 +181,21 @@ class Lender:
 
         return max(map(due_s, self._waits), default=math.inf) - time.monotonic()
 
-    async def _would_repeat_calls(self) -> bool:
-        """A resumed task repeats its direct calls, and so the calls that follow them."""
-        from titan.sdk.task.call_order import read_earlier
+    def _has_unrecorded_order(self) -> bool:
+        """Such a task might take another path when it resumes, so it waits in its process."""
+        from titan.sdk.task.call_order import current_order
+        from titan.sdk.task.history import UNRECORDED_ORDER
 
-        name = self._shared.repeats_after
-        cluster = self._cluster
-        if self._shared.has_raced and not self._stays and (await read_earlier(cluster)).has_futures:
+        if not self._stays and (order := current_order()) and order.history.unrecorded_orders:
             self._stays = True
-            warn(
-                "not_suspended",
-                "not suspended, since it has passed other futures than those of calls to wait or "
-                "as_completed, which may give other answers when it resumes",
-                once=False,
-            )
-        if name and not self._stays and (await read_earlier(cluster)).has_futures:
-            self._stays = True
-            warn(
-                "not_suspended",
-                f"not suspended, since it would repeat the direct call of {name} and the calls "
-                f"after it. Use {name}.submit(…).result(), or a step",
-                once=False,
-            )
+            warn("not_suspended", f"not suspended, since {UNRECORDED_ORDER}", once=False)
         return self._stays
 
     async def _record_observations(self) -> None:
-        """The resumed task has to get to the same waits."""
         from titan.sdk.task.call_order import current_order
 
         if (order := current_order()) is not None:
-            order.history.commit()
+            order.history.before_suspension()
             await order.history.flush(self._cluster)
 
     async def _suspend_if_due(self) -> None:
@@ -224,7 +209,7 @@ class Lender:
             left_ms = min(one.left_s for one in self._waits) * 1000
             if left_ms <= RESUMED_LOOK_S * 1000:
                 return  # it would be given as much again each time that it is resumed
-            if await self._would_repeat_calls():
+            if self._has_unrecorded_order():
                 return
             within_ms = 0 if left_ms > SUSPENDED_MS_MAX else math.ceil(left_ms)
             _flush()

@@ -1,8 +1,11 @@
 """Futures that answer a replay as they answered the earlier attempt, although they have ended since.
 
-Timeouts and `done()` are counted: so many looks have missed the end. Of `wait` and `as_completed`, the
-futures that they gave are recorded, and of `await`, the order. See `history.py` and `turns.py`.
-This reads the frames of `concurrent.futures`, so `wait_internals.py` checks them first.
+Timeouts and `done()` are counted: so many looks have missed the end. Of this module's `wait` and
+`as_completed`, the futures that they gave are recorded, and of `await`, the order. See `history.py` and
+`turns.py`.
+
+The functions of `concurrent.futures` and callbacks show an order that cannot be recorded. A future only
+notes that they have met it unfinished, and the history refuses the next effect that a retry would rely on.
 """
 
 from __future__ import annotations
@@ -11,20 +14,22 @@ import asyncio
 import concurrent.futures
 import contextlib
 import hashlib
-import sys
 import threading
 import weakref
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from concurrent.futures import ALL_COMPLETED, Future
-from types import FrameType
-from typing import Any, Final, TypeVar
+from contextvars import ContextVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from titan.sdk.task import wait_internals
 from titan.sdk.task.call_order import CallOrder, current_order
+from titan.sdk.task.history import ORDER_HINT, RACE
 from titan.sdk.task.turns import WOKEN, Turn, is_main_coroutine
 
+if TYPE_CHECKING:
+    from concurrent.futures._base import DoneAndNotDoneFutures
+
 R = TypeVar("R")
-_NO_LOOKS: Final = ("titan.", "asyncio.futures")  # modules whose `done()` decides nothing
+_IS_RECORDED: Final = ContextVar("the standard function waits for this module's", default=False)
 
 
 class AskedFuture(Future[R]):
@@ -35,16 +40,14 @@ class AskedFuture(Future[R]):
     def __init__(self) -> None:
         super().__init__()
         self._order, self._is_asked = current_order(), False
-        if self._order is not None:
-            wait_internals.check()
+        self._is_glanced_at = False  # the latest standard function has found it unfinished
         self._hook_waits()
 
     def done(self) -> bool:
         """Whether it has ended in any way."""
         if self._order is None:
             return super().done()
-        is_look = not sys._getframe(1).f_globals.get("__name__", "").startswith(_NO_LOOKS)
-        if is_done := self._look(super().done) if is_look else super().done():
+        if is_done := self._look(super().done):
             self._note_asked()
         return is_done
 
@@ -123,6 +126,11 @@ class AskedFuture(Future[R]):
     def add_done_callback(self, fn: Callable[[Future[R]], object]) -> None:
         """Calls `fn` with the future once it has ended."""
         self._note_asked()
+        if (order := self._recording()) is not None:
+            self._catch_up()
+            order.with_callbacks.add(self)
+            order.history.unrecorded_orders += len(order.with_callbacks) > 1
+            super().add_done_callback(order.with_callbacks.discard)
         super().add_done_callback(fn)
 
     def _note_asked(self) -> None:
@@ -141,119 +149,156 @@ class AskedFuture(Future[R]):
         acquire, weak = self._condition.acquire, weakref.ref(self)
 
         def noting(*args: Any, **kwargs: Any) -> bool:
-            if (alive := weak()) is None:
-                return acquire(*args, **kwargs)
-            alive._note_asked()
-            if alive._order is None:
-                return acquire(*args, **kwargs)
-            locks = sys._getframe(1).f_locals["self"]
-            if not hasattr(locks, "race"):
-                locks.race = _Race.of(alive, locks.futures, sys._getframe(2))
-            is_held = acquire(*args, **kwargs)
-            if locks.race is not None and alive is locks.futures[-1]:
-                locks.race.begin()
-            return is_held
+            if (alive := weak()) is not None:
+                alive._note_asked()
+                alive._note_glance()
+            return acquire(*args, **kwargs)
 
         self._condition.acquire = noting  # type: ignore[method-assign]
+        if self._order is not None:
+            self._waiters = Listeners(self._note_waiter, on_remove=self._note_left)
+
+    def _note_glance(self) -> None:
+        """With calls that have all ended, the standard functions give the same answer each time."""
+        if _IS_RECORDED.get() or (order := self._recording()) is None:
+            self._is_glanced_at = False
+            return
+        if order.history.has_stored_races:
+            order.history.leave(
+                "release 0.7.0 has recorded the order of its calls", hint=ORDER_HINT
+            )
+        self._catch_up()
+        self._is_glanced_at = not Future.done(self)
+        order.history.unrecorded_orders += self._is_glanced_at
+
+    def _note_waiter(self, waiter: Any) -> None:
+        """A `wait` for all futures shows no order."""
+        if self._order is not None and self._is_glanced_at and _is_for_all(waiter):
+            self._order.history.unrecorded_orders -= 1
+
+    def _note_left(self, waiter: Any) -> None:
+        """Unless it times out."""
+        if self._order is not None and self._is_glanced_at and _is_for_all(waiter):
+            self._order.history.unrecorded_orders += not Future.done(self)
+
+
+class Listeners(list[Any]):
+    """The callbacks or waiters of a future. `concurrent.futures.wait` changes them directly."""
+
+    def __init__(
+        self, on_append: Callable[[Any], None], *, on_remove: Callable[[Any], None] | None = None
+    ) -> None:
+        super().__init__()
+        self._on_append = weakref.WeakMethod(on_append)
+        self._on_remove = on_remove and weakref.WeakMethod(on_remove)
+
+    def append(self, listener: Any) -> None:
+        super().append(listener)
+        if (on_append := self._on_append()) is not None:
+            on_append(listener)
+
+    def remove(self, listener: Any) -> None:
+        super().remove(listener)
+        if self._on_remove is not None and (on_remove := self._on_remove()) is not None:
+            on_remove(listener)
+
+
+def _is_for_all(waiter: object) -> bool:
+    """If Python changes its waiters, such a wait is refused like the others."""
+    return getattr(waiter, "stop_on_exception", None) is False
+
+
+def wait(
+    fs: Iterable[Future[R]], timeout: float | None = None, return_when: str = ALL_COMPLETED
+) -> DoneAndNotDoneFutures[R]:
+    """Waits for futures as `concurrent.futures.wait` does, and returns the sets `done` and `not_done`.
+
+    A task that replays gets the same answer as its earlier attempt.
+    """
+    futures = list(dict.fromkeys(fs))
+    is_for_all = return_when == ALL_COMPLETED and timeout is None
+    race = None if is_for_all else _Race.of(futures)
+    if race is not None and race.is_over:
+        answer: DoneAndNotDoneFutures[R] = _recorded(concurrent.futures.wait, race.given)
+    else:
+        answer = _recorded(concurrent.futures.wait, futures, timeout, return_when)
+    done = [future for future in futures if future in answer.done]
+    if race is not None:
+        for future in () if race.is_over else done:
+            race.note_given(future)
+        race.note_over()
+    return type(answer)(set(done), {future for future in futures if future not in answer.done})
+
+
+def as_completed(fs: Iterable[Future[R]], timeout: float | None = None) -> Iterator[Future[R]]:
+    """Yields futures as they end, as `concurrent.futures.as_completed` does, also its `TimeoutError`.
+
+    A task that replays gets them in the same order as its earlier attempt.
+    """
+    left = dict.fromkeys(fs)
+    if (race := _Race.of(list(left))) is not None:
+        for future in race.given:
+            del left[future]
+            _recorded(concurrent.futures.wait, [future])
+            yield future
+        if left and race.is_over and timeout is not None:
+            raise TimeoutError(f"{len(left)} futures unfinished")
+    rest = concurrent.futures.as_completed(list(left), timeout)
+    left.clear()  # The caller may drop each result as it arrives.
+    try:
+        while (ended := _recorded(next, rest, None)) is not None:
+            if race is not None:
+                race.note_given(ended)
+            yield ended
+    except TimeoutError:
+        if race is not None:
+            race.note_over()
+        raise
+
+
+def _recorded(function: Callable[..., Any], *args: Any) -> Any:
+    token = _IS_RECORDED.set(True)
+    try:
+        return function(*args)
+    finally:
+        _IS_RECORDED.reset(token)
 
 
 class _Race:
-    """One `wait` for less than all, or one `as_completed`.
+    """The answers of one `wait` for less than all, or of one `as_completed`."""
 
-    With the locks of all futures, those look at their states and add a waiter to each. A replay hides
-    the states meanwhile, and then gives the waiter what it got before.
-    """
-
-    def __init__(self, order: CallOrder, futures: list[AskedFuture[Any]], frame: FrameType) -> None:
-        self._history, self._futures = order.history, futures
-        self._is_wait = frame.f_code.co_name == "wait"
-        self._has_timeout = frame.f_locals.get("timeout") is not None
-        name = _digest(sorted(one._key_in_history() for one in futures))
+    def __init__(self, order: CallOrder, futures: list[AskedFuture[Any]]) -> None:
+        self._history = order.loaded_history()
+        name = _digest(sorted(future._key_in_history() for future in futures))
         order.looks[name] += 1
-        self._key, self._count = f"r {name} {order.looks[name]} ", 0
+        self._key = f"{RACE}{name} {order.looks[name]} "
         by_key: dict[str, list[AskedFuture[Any]]] = {}
-        for one in futures:
-            by_key.setdefault(one._key_in_history(), []).append(one)
-        self._given = [by_key[key].pop() for key in self._history.group(self._key)]
-        self._is_over = self._key in self._history.recorded
-        self._is_replayed = self._is_over or (bool(self._given) and not self._is_wait)
-        self._hidden: dict[AskedFuture[Any], str] = {}
-        for one in self._given:
-            one._settle()
+        for future in futures:
+            by_key.setdefault(future._key_in_history(), []).append(future)
+            future._note_asked()
+            future._catch_up()
+        self.given: list[Future[Any]] = [
+            by_key[key].pop() for key in self._history.group(self._key)
+        ]
+        self.is_over, self._count = self._key in self._history.recorded, len(self.given)
 
     @classmethod
-    def of(cls, first: AskedFuture[Any], futures: list[Any], frame: FrameType) -> _Race | None:
-        """None if there is nothing to record, or no way to."""
-        given = frame.f_locals
-        is_for_all = given.get("return_when") == ALL_COMPLETED and given.get("timeout") is None
-        if is_for_all or (order := first._recording()) is None:
+    def of(cls, futures: list[Future[Any]]) -> _Race | None:
+        """Return None if there is nothing to record, or no way to."""
+        own = [future for future in futures if isinstance(future, AskedFuture)]
+        if not own or (order := own[0]._recording()) is None:
             return None
-        if all(isinstance(one, AskedFuture) and one._order is order for one in futures):
-            return cls(order, futures, frame)
-        order._shared.has_raced = True
+        if len(own) == len(futures):
+            return cls(order, own)
+        order.history.unrecorded_orders += 1  # A replay does the work of other futures anew.
         return None
 
-    def begin(self) -> None:
-        """All locks are held, until that of the first future is released."""
-        shown = set(self._given) if self._is_wait else ()
-        for one in self._futures:
-            if type(one._waiters) is list:
-                one._waiters = _Waiters(one)
-            if self._is_replayed and one not in shown and _has_ended(one):
-                self._hidden[one], one._state = one._state, "PENDING"
-        condition = self._futures[0]._condition
-        release, count = condition.release, len(self._futures[0]._waiters)
+    def note_given(self, future: Any) -> None:
+        self._history.observe(f"{self._key}{self._count}", future._key_in_history().encode())
+        self._count += 1
 
-        def released() -> None:
-            condition.release = release  # type: ignore[method-assign]
-            self._installed(next(iter(self._futures[0]._waiters[count:]), None))
-            release()
-
-        condition.release = released  # type: ignore[method-assign]
-
-    def _installed(self, waiter: Any) -> None:
-        for one, state in self._hidden.items():
-            one._state = state
-        if waiter is None:  # `wait` returns at once
-            for one in () if self._is_replayed else self._futures:
-                self.note_left(one, by="wait")
-            return
-        is_closed = self._is_over and (self._is_wait or self._has_timeout)
-        for one in self._futures if is_closed else ():
-            list.remove(one._waiters, waiter)
-        if is_closed and self._is_wait:
-            waiter.event.set()
-            return
-        waiter.race = self
-        if self._is_replayed:
-            for one in dict.fromkeys((*self._given, *(() if is_closed else self._hidden))):
-                waiter.add_result(one)
-
-    def note_left(self, future: AskedFuture[Any], *, by: str) -> None:
-        """The function `by` is done with the future. `as_completed` yields through another one."""
-        if by != "as_completed" and _has_ended(future):
-            self._history.observe(f"{self._key}{self._count}", future._key_in_history().encode())
-            self._count += 1
-        if by in ("wait", "as_completed"):
-            self._history.observe(self._key)
-
-
-class _Waiters(list[Any]):
-    """Those of a future. Each is removed as the future is given out, or when the wait is over."""
-
-    def __init__(self, future: AskedFuture[Any]) -> None:
-        super().__init__(future._waiters)
-        self._future = weakref.ref(future)
-
-    def remove(self, waiter: Any) -> None:
-        if waiter in self:
-            super().remove(waiter)
-        if hasattr(waiter, "race") and (future := self._future()) is not None:
-            waiter.race.note_left(future, by=sys._getframe(1).f_code.co_name)
-
-
-def _has_ended(future: Future[Any]) -> bool:
-    return future._state in ("FINISHED", "CANCELLED_AND_NOTIFIED")
+    def note_over(self) -> None:
+        self._history.observe(self._key)
 
 
 def _digest(texts: Iterable[str]) -> str:

@@ -1,8 +1,9 @@
 """Which errors a retry meets again, and what `undoes` means for that.
 
-An error that a task has caught and followed with a step is part of its path, so a replay gets it again.
-That holds even if the attempt ends by raising that error, because the step may have been a refund. Only if
-all those steps are *harmless* does the retry run the failed step again. They declare that with `undoes=[]`.
+An error that a task has caught and followed with a step or call is part of its path, so a replay gets it
+again. That holds even if the attempt ends by raising that error, because the step may have been a refund.
+Only if all of them are *harmless* does the retry run the failed step again. A step declares that with
+`undoes=[]`, and a call with `after=[]`.
 
 A *compensation* is a step that declares that it undoes others. Those never run again, so a retry that got
 past the error would rely on effects that no longer exist. Once a compensation has begun, every error before
@@ -15,6 +16,7 @@ A signal that has led to a compensation does not come again. The retry gets `Tas
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Collection, Iterable
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -23,9 +25,9 @@ import msgspec
 from titan.api.steps import COMPENSATION_ENTRY, STEP_ENTRY, STOP_ENTRY
 from titan.calls import exceptions
 from titan.errors import TaskCancelled
+from titan.sdk.task.branches import Branch, current_branch
 
 if TYPE_CHECKING:
-    from titan.sdk.task.branches import Branch
     from titan.sdk.task.steps import Doing
 
 ERROR: Final = "e "  # in the history, before the key of a failed step
@@ -46,7 +48,7 @@ class _Mishap(NamedTuple):
 
 
 class _Follower(NamedTuple):
-    """A step that is not harmless, and has begun after a mishap."""
+    """A step or call that is not harmless, and has begun after a mishap."""
 
     begun: int
     name: str
@@ -122,6 +124,17 @@ class RetriedErrors:
             doing.branch.keys.add(doing.key)
         self._standing.setdefault(doing.name, set())
         return entries
+
+    def begin_call(self, *, is_sequential: bool, mishaps: Iterable[str]) -> None:
+        """Note a call that is not harmless. It follows errors as a step does, and always stands."""
+        if (handled := sys.exception()) is not None:
+            for entry in mishaps:
+                self.note_mishap(entry, handled)
+        if self._mishaps:
+            self._begun += 1
+            self._standing[""] = {""}
+            where = handled, is_sequential, current_branch()
+            self._followers.append(_Follower(self._begun, "", "", *where))
 
     def note_standing(self, doing: Doing) -> None:
         """The step runs or has a result, so there is something to undo unless it fails."""

@@ -44,6 +44,24 @@ def claim(tag: str) -> bool:
     return True
 
 
+def is_started_process() -> bool:
+    """Tell whether `multiprocessing` has started this process."""
+    started = sys.modules.get("multiprocessing.process")
+    return bool(started and started.parent_process())
+
+
+def claim_step(key: str) -> int:
+    """Take a step's key for the attempt. Return the ID of another process that has it, or 0."""
+    if is_script() or is_started_process():
+        with contextlib.suppress(KeyError, OSError):  # as in `claim`
+            link = _file_of(f"step-{os.environ['TITAN_ATTEMPT']}-{key}")
+            try:
+                link.symlink_to(str(os.getpid()))
+            except FileExistsError:
+                return int(link.readlink().name)
+    return 0
+
+
 def is_claimed(tag: str) -> bool:
     """Tell whether a process of this attempt has the tag."""
     with contextlib.suppress(KeyError):

@@ -6,11 +6,14 @@ import inspect
 import os
 from collections.abc import Awaitable, Callable, Iterable
 from types import FunctionType
-from typing import Any, Final, ParamSpec, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, Final, ParamSpec, Self, TypeVar, cast, overload
 
 from titan.common.singletons import OVERLAPPING
 from titan.sdk.task.context import STAND_IN, current, task_attempt
 from titan.sdk.task.step_keys import NO_KEY, Keyed, split_key, unwrapped
+
+if TYPE_CHECKING:
+    from titan.sdk.task.steps import Named
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -32,6 +35,7 @@ class KeyedStep:
     ) -> None:
         self._name = name
         self._key = key
+        self._is_interchangeable = False
         paths = [files] if isinstance(files, str | os.PathLike) else files
         self._files = tuple(os.fsdecode(path) for path in paths)
         names = [undoes] if isinstance(undoes, str) else undoes
@@ -42,14 +46,20 @@ class KeyedStep:
     def __call__(self, work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """Runs `work(*args, **kwargs)` as a durable step with this name and these options."""
         declared = Keyed(work, self._key, files=self._files, undoes=self._undoes)
+        declared.is_interchangeable = self._is_interchangeable
         return cast("T", step(self._name, declared, *args, **kwargs))
+
+    def _interchangeable(self) -> Self:
+        """For an adapter's steps whose results serve equally well in any order."""
+        self._is_interchangeable = True
+        return self
 
     def _with_replay(
         self, work: Callable[..., T], kwargs: Any, *, on_replay: Callable[[Any], Awaitable[None]]
     ) -> T:
         """For an adapter's asynchronous step: a replay passes the recorded result to `on_replay`."""
         declared = Keyed(work, self._key)
-        declared.on_replay = on_replay
+        declared.on_replay, declared.is_interchangeable = on_replay, True
         return cast("T", step(self._name, declared, **kwargs))
 
 
@@ -74,9 +84,13 @@ def step(name: str, work: Any = _NO_WORK, /, *args: Any, **kwargs: Any) -> Any:
     have been read. Outside a task and in a service, this simply calls `work`. Raises `Conflict` if the
     attempt has been superseded.
 
+    A step is known by its name, its enclosing step, its arguments and its count among equal steps.
+    What `work` captures or is bound to does not count, so pass the data that matters as arguments.
+
     Options come before the function: `step(name, key=turn)(work, *args)`.
 
-    - `key` (any plain data, default the step's inputs): identifies the step among those of its name.
+    - `key` (any plain data, default the step's arguments): identifies the step among those of its
+      name. Equal steps in concurrent threads or asyncio tasks need one.
     - `files` (path or list, default none): the files and folders that it writes in the job's folder.
       They are recorded with its result, and a replay restores them.
     - `undoes` (str or list): the steps whose effects it reverses, so that it also runs after a
@@ -97,7 +111,7 @@ def step(name: str, work: Any = _NO_WORK, /, *args: Any, **kwargs: Any) -> Any:
     if not task_attempt():
         return work(*args, **kwargs)
     if is_async(work):
-        return _awaited(name, work, args, kwargs)
+        return _awaited(current()._there().steps.name(name, work, args, kwargs), work, args, kwargs)
     return current().step(name, work, *args, **kwargs)
 
 
@@ -109,7 +123,7 @@ def is_async(work: Callable[..., Any]) -> bool:
     return any(map(inspect.iscoroutinefunction, (work, inspect.unwrap(work), type(work).__call__)))
 
 
-async def _awaited(name: str, work: Callable[..., Any], args: Any, kwargs: Any) -> Any:
+async def _awaited(named: Named, work: Callable[..., Any], args: Any, kwargs: Any) -> Any:
     """The work runs in the caller's loop, which goes on while the task's client talks to the cluster."""
     import asyncio
 
@@ -118,7 +132,7 @@ async def _awaited(name: str, work: Callable[..., Any], args: Any, kwargs: Any) 
 
     me = current()
     steps = me._there().steps
-    doing = steps.name(name, work, args, kwargs)
+    doing = steps.prepare(named)
 
     async def recall() -> None:
         await asyncio.sleep(0)  # steps that start together get their keys before any of them runs

@@ -1,4 +1,4 @@
-"""The options of a step: `key`, which identifies it instead of its inputs, `files` and `undoes`."""
+"""The options of a step: `key`, which identifies it instead of its arguments, `files` and `undoes`."""
 
 from __future__ import annotations
 
@@ -21,6 +21,7 @@ class Keyed:
     """A step's function with its options. Calling it calls the function."""
 
     on_replay: Callable[[Any], Awaitable[None]] | None = None
+    is_interchangeable = False  # an adapter's step that may take the record of any equal one
 
     def __init__(
         self,

@@ -88,7 +88,6 @@ class _Recording:
         weakref.finalize(self, doing.close)
 
     def commit(self) -> Any:
-        self.doing.inputs.note_changes()
         return self._commit(self.recorded)
 
 

@@ -1,24 +1,18 @@
 """Steps of a task: what an attempt has worked out, the next one gets without working it out again.
 
-A step is known by its name, the step around it, its arguments and its other inputs (`step_inputs.py`),
-or by an explicit key in place of those two, and the next attempt finds its record by that.
-Equal calls count: the second one is a step of its own. What a replay observes, and where it
-must keep to its path, is in `history.py`.
+A step is known by its name, the step around it, its arguments or an explicit key, and its count among equal
+steps (`equal_steps.py`). Its function never counts. What a replay observes, and where it must keep to its
+path, is in `history.py`.
 """
 
 from __future__ import annotations
 
-import ast
 import asyncio
 import contextlib
-import functools
 import hashlib
 import inspect
 import os
-import re
 import sys
-import textwrap
-import threading
 import time
 import typing
 from collections import Counter
@@ -33,9 +27,8 @@ from collections.abc import (
 )
 from contextvars import ContextVar
 from itertools import islice
-from pathlib import Path
-from types import CodeType, FunctionType
-from typing import TYPE_CHECKING, Any, Final
+from types import FunctionType
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import msgspec
 
@@ -43,13 +36,12 @@ from titan.api.budgets import Spend
 from titan.api.effects import CommitEffects, Effect
 from titan.api.jobs import GetJobSpec
 from titan.api.old_records import is_old_adapter
-from titan.api.steps import STEP_ENTRY, WAIT_WORK, GetStepValues, RecordStep, StepValue
+from titan.api.steps import WAIT_WORK, GetStepValues, RecordStep, StepValue
 from titan.calls import pickles
 from titan.calls.conversion import as_type
 from titan.calls.notes import Survey, classes_of
 from titan.calls.parameters import hints_of
 from titan.calls.values import PICKLED, decode_result, encode_result
-from titan.common import syntax_trees
 from titan.common.lazy_annotations import read_signature
 from titan.common.singletons import is_main_thread
 from titan.errors import Conflict, LimitExceeded, UserError
@@ -61,9 +53,8 @@ from titan.limits import (
     STEPS_BYTES_PER_JOB_MAX,
     STEPS_PER_JOB_MAX,
 )
-from titan.sdk.fingerprint import digest, name_of, of_data
-from titan.sdk.runtime import default_link
-from titan.sdk.task.branches import Branch, current_branch
+from titan.sdk.fingerprint import DataWalk, name_of
+from titan.sdk.task.branches import current_branch
 from titan.sdk.task.call_order import CallOrder, current_order, moved, note_if_refusal
 from titan.sdk.task.catching_up import catch_up, hold_while, recall_awaited
 from titan.sdk.task.context import (
@@ -74,25 +65,17 @@ from titan.sdk.task.context import (
     part_here,
     shared_by,
 )
-from titan.sdk.task.equal_steps import EqualSteps, Match
+from titan.sdk.task.equal_steps import IN_PROCESSES, EqualSteps, needs_key
 from titan.sdk.task.files.declared import DeclaredFiles, WithFiles, declared_paths
 from titan.sdk.task.files.places import to_labels
-from titan.sdk.task.history import History, how_to_go_back
-from titan.sdk.task.other_pythons import (
-    EarlierKeys,
-    TranslatedWalk,
-    Translation,
-    normalized_sources,
-)
 from titan.sdk.task.own_secrets import OwnSecrets
 from titan.sdk.task.step_effects import Effects, unreplayable
-from titan.sdk.task.step_inputs import InputsKey, StepInputs
 from titan.sdk.task.step_keys import NO_KEY, Keyed, all_arguments, unwrapped
 from titan.sdk.task.step_previews import preview_of_call, preview_of_messages, preview_of_value
 from titan.sdk.task.step_streams import RecordedStream
+from titan.sdk.task.stored_keys import KEYED
 from titan.sdk.task.turns import INSIDE, Turn, is_main_coroutine
 from titan.sdk.task.unseen_failures import finish_step
-from titan.sdk.user_code.projects import is_installed
 from titan.spec.call_marks import SECRET_COUNT_VARIABLE
 from titan.spec.call_values import CannotTravel
 from titan.spec.model import JobSpec
@@ -102,62 +85,58 @@ if TYPE_CHECKING:
     from titan.sdk.task.context import Identity
 
 _DOING: ContextVar[Doing | None] = ContextVar("the step that this code is part of", default=None)
-_KEY_CHARS: Final = 24
-_KEYED: Final = "step key"  # no parameter has this name
+_KEY_CHARS: Final = 20
 _NODE_FILES: Final = "files "  # in the history, before the keys of a graph call and a step in it
-_INLINED: Final = re.compile(r"<(list|set|dict)comp>\.")  # in names only before Python 3.12
 _INLINE_BYTES_MAX: Final = STEPS_BYTES_PER_JOB_MAX // 2  # the task's waits are recorded beside them
+
+
+class Named(NamedTuple):
+    """A step with its key, which it gets where it is called, even if another asyncio task awaits it."""
+
+    name: str
+    key: str
+    work: Callable[..., Any]  # with its options
+    call: tuple[Sequence[Any], Mapping[str, Any]]  # all arguments of its function
+    around: Doing | None
 
 
 class Doing:
     """A step that is being worked out, or was: then `is_known`."""
 
-    def __init__(
-        self,
-        name: str,
-        key: str,
-        work: Callable[..., Any],
-        *,
-        above: str,
-        attempt: int,
-        inputs: StepInputs,
-        plain_key: str,
-    ) -> None:
+    def __init__(self, named: Named, *, attempt: int) -> None:
         self._shared = shared_by(attempt)
         self._may_run = attempt != REPLAYER_ATTEMPT
         self._under_way = self._shared.doing
-        self.name = name
-        self.key = key
-        self.plain_key = plain_key  # without `inputs`, of which its function may have had none
-        self.inputs = inputs
-        self.match: Match | None = None  # if it has opaque inputs
-        self.work = work
-        self.above = above
-        self.scope = above + part_here()  # the code that a replay runs or skips as a whole
+        self.name, self.key, self.call, self.around = (
+            named.name,
+            named.key,
+            named.call,
+            named.around,
+        )
+        self.work = unwrapped(named.work)
+        self.above = "" if self.around is None else self.around.key
+        self.scope = self.above + part_here()  # the code that a replay runs or skips as a whole
         self.units: Counter[str] = Counter()
         self.due: Counter[str] = Counter()  # units to spend when it is committed
         self.is_known = self.follows_failure = self.is_awaited = self.has_begun = False
         self.handled = sys.exception()  # the error that its caller is handling
-        self.around = _DOING.get()
         self.is_in_node = bool(shared_by(attempt).find_part())  # which a resumed graph may skip
         self.files: set[str] = set()  # that it declares, relative to the job's folder
         self.inner_files: set[str] = set()  # that the steps inside it declare
         self.undoes: tuple[str, ...] = ()
         self.is_harmless = False  # it declares `undoes`, and has nothing to undo
-        self.branch: Branch | None = None
+        self.branch = current_branch()
         self.steps: Steps | None = None  # from its recall on
         self.turn_key = ""  # if its end has a place in the history
         self.order: CallOrder | None = None  # of its task, unless it is a wait
         self.place = b""  # as in `History`
         self.secrets: OwnSecrets | None = None
         self.value: Any = None
-        self.call: tuple[Sequence[Any], Mapping[str, Any]] = (), {}
         self.input: str | None = None  # its preview; None if it gets none
         self.messages: list[tuple[str, object, str | ToolCall]] = []  # see `current_messages`
         self.is_in_main = is_main_thread()
         self.is_sequential = self.is_in_main and is_main_coroutine()
         self._began_s = time.monotonic()
-        self._watch = contextlib.ExitStack()
 
     def lineage(self) -> Iterator[Doing]:
         """Yield this step and the steps around it, from the inside out."""
@@ -190,8 +169,6 @@ class Doing:
     def __enter__(self) -> None:
         if not self._may_run:  # The replayer holds its own steps, but not those of a subprocess.
             raise UserError(f"step {self.name!r} has no record, and titan.testing.replay runs none")
-        if self.match is not None:
-            self._watch.enter_context(self.match.steps.running(self.match))
         self._token = (
             _DOING.set(self),
             current_step.set(self.key),
@@ -203,8 +180,6 @@ class Doing:
         _DOING.reset(self._token[0])
         current_step.reset(self._token[1])
         current_messages.reset(self._token[2])
-        self._watch.close()
-        self.inputs.note_changes()
         if error is not None:
             self.fail(error)
 
@@ -271,8 +246,7 @@ class Doing:
         """For one item of its stream: nested steps and spent units belong to it."""
         token = _DOING.set(self), current_step.set(self.key), current_messages.set(self.messages)
         try:
-            with self.match.steps.running(self.match) if self.match else contextlib.nullcontext():
-                yield
+            yield
         finally:
             _DOING.reset(token[0])
             current_step.reset(token[1])
@@ -310,28 +284,14 @@ def spend_with_step(units: Mapping[str, int]) -> None:
     running_step().due.update(units)
 
 
-def digest_of_inputs(args: Sequence[Any], *, job: str) -> str:
-    """Compares them as the arguments of a step."""
-    inputs = StepInputs(_by_key, args, {}, job=job, is_agent=True)
-    key = InputsKey(digest(inputs.digest, *map(of_data, to_labels()(args))).hex())
-    key.opaque = inputs.opaque
-    return key if key.opaque else str(key)
-
-
 class Steps:
     """The steps of one task."""
 
-    def __init__(
-        self, cluster: Cluster, me: Identity, *, asked: Counter[str] | None = None
-    ) -> None:
+    def __init__(self, cluster: Cluster, me: Identity) -> None:
         self._cluster = cluster
         self._me = me
         self._known: dict[str, StepValue] | None = None if me.number > 1 else {}
-        self._asked: Counter[str] = Counter() if asked is None else asked
-        self._numbering = threading.Lock()
-        self._equal_steps: EqualSteps | None = None
-        self._earlier_keys: EarlierKeys | None = None
-        self._unclaimed: dict[str, dict[str, str]] = {}  # name and arguments → key → function
+        self._equal_steps = EqualSteps()  # if this process is not the attempt's own
         self.files = DeclaredFiles()
         self._restored_early: set[str] = set()  # see `restore_files_of_nodes`
         self._secrets: OwnSecrets | None = None
@@ -341,114 +301,50 @@ class Steps:
     async def begin(
         self, name: str, work: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]
     ) -> Doing:
-        """The step, with its value when an earlier attempt has left it.
-
-        Raises `Conflict` when other code has made it.
-        """
-        return await self.recall(self.name(name, work, args, kwargs))
+        """Return the step, with its value if an earlier attempt has left it."""
+        if (order := current_order()) is not None:
+            await order.load(self._cluster)  # `name` must not block the client's loop
+        return await self.recall(self.prepare(self.name(name, work, args, kwargs)))
 
     def name(
         self, name: str, work: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]
-    ) -> Doing:
-        """The step with its key. Equal calls are numbered in the order in which they come here."""
-        doing = self._named(name, work, args, kwargs)
-        doing.branch = current_branch()
+    ) -> Named:
+        """Give the step its key. Raises `Conflict` if a replay could not find it by that."""
+        around, call = _DOING.get(), all_arguments(work, args, kwargs)
+        key = work.key if isinstance(work, Keyed) else NO_KEY
+        given = to_labels()((name, *call) if key is NO_KEY else (name, (), {KEYED: key}))
+        above, part = "" if around is None else around.key, part_here()
+        same = DataWalk().content((above, part, given)).hex()[:_KEY_CHARS]
+        function, order = name_of(unwrapped(work)), current_order()
+        equals = self._equal_steps if order is None else order.equal_steps
+        try:
+            if function == WAIT_WORK or (isinstance(work, Keyed) and work.is_interchangeable):
+                number = equals.count(same)
+            else:
+                number = equals.count_in_order(same, name=name)
+                if order is not None:
+                    order.check_order()
+            stored = order and order.stored_key(given, above=above, part=part, work=function)
+        except Conflict as error:
+            note_if_refusal(error)
+            raise
+        return Named(name, stored or f"{same}-{number}", work, call, around)
+
+    def prepare(self, named: Named) -> Doing:
+        """Return the step as it is about to run in this thread or asyncio task."""
+        doing, work = Doing(named, attempt=self._me.attempt), named.work
         if isinstance(work, Keyed):
             doing.files, doing.undoes = declared_paths(work.files), work.undoes or ()
             doing.is_harmless = work.undoes is not None
-        return doing
-
-    def _named(
-        self, name: str, work: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any]
-    ) -> Doing:
-        if isinstance(work, functools.partial):
-            return self._named(name, work.func, (*work.args, *args), {**work.keywords, **kwargs})
-        if isinstance(work, Keyed) and work.key is NO_KEY:
-            return self._named(name, work.work, args, kwargs)
-        if isinstance(work, Keyed):
-            doing = self._named(name, _by_key, (), {_KEYED: work.key})
-            doing.work, doing.call = unwrapped(work), all_arguments(work, args, kwargs)
-            return doing
-        around = _DOING.get()
-        above = "" if around is None else around.key
-        opaque: Sequence[object] = ()
-        if isinstance(computed := kwargs.get(_KEYED), InputsKey):
-            opaque, kwargs = computed.opaque, {_KEYED: str(computed)}
-        labelled = to_labels()(given := (name, args, kwargs))
-        call = _call_parts(*labelled)
-        plain = call if labelled is given else _call_parts(*given)
-        inputs = StepInputs(work, args, kwargs, job=f"{self._me.run}/{self._me.job}")
-        same = _key_of(above, call, inputs.digest)
-        bare = digest(around.plain_key.encode() if around else b"", *plain).hex()[:_KEY_CHARS]
-        if inputs.lambdas and (order := current_order()) is not None:
-
-            def key_with(translation: Translation) -> str:
-                parts = _call_parts(*labelled, data=TranslatedWalk(translation).data)
-                return _key_of(above, parts, inputs.digest_with(translation))
-
-            same = self._keys_of_lambdas(order).find(
-                same, lambdas=inputs.lambdas, key_with=key_with
+        if name_of(doing.work) != WAIT_WORK and (order := current_order()) is not None:
+            doing.order, doing.place = order, order.history.place()
+            doing.follows_failure = order.note_step(
+                is_harmless=doing.is_harmless and not doing.undoes
             )
-        with self._numbering:
-            self._asked.update({same, bare})
-            key, plain_key = f"{same}-{self._asked[same]}", f"{bare}-{self._asked[bare]}"
-        if match := self._match(same, opaque or inputs.opaque, name=name):
-            key = f"{same}-{match.number}"
-            plain_key = key if bare == same else plain_key  # It would find a record by order.
-        doing = Doing(
-            name,
-            key,
-            work,
-            above=above,
-            attempt=self._me.attempt,
-            inputs=inputs,
-            plain_key=plain_key,
-        )
-        doing.call, doing.match = (args, kwargs), match
-        if name_of(work) != WAIT_WORK and (order := current_order()) is not None:
-            doing.order, doing.follows_failure = order, order.note_step()
-            doing.place = order.history.place()
-            is_replayed = around is None or around.turn_key
+            is_replayed = doing.around is None or doing.around.turn_key
             if is_replayed and not doing.is_in_node and not order.history.is_in_child():
-                doing.turn_key = f"{key}{INSIDE}{above}" if above else key
+                doing.turn_key = f"{doing.key}{INSIDE}{doing.above}" if doing.above else doing.key
         return doing
-
-    def _keys_of_lambdas(self, order: CallOrder) -> EarlierKeys:
-        if self._earlier_keys is None:
-            history = order.loaded_history()
-            if (known := self._known) is None:  # Its own cluster may belong to the calling loop.
-                known = (link := default_link()).call(self._all(link.cluster))
-            with self._numbering:
-                self._earlier_keys = self._earlier_keys or EarlierKeys(history, known)
-        return self._earlier_keys
-
-    def _match(self, same: str, opaque: Sequence[object], *, name: str) -> Match | None:
-        """Number a step by its opaque inputs. Return None if it is numbered in order."""
-        order = current_order() if opaque else None
-        if order is None or order.history.is_in_child():
-            return None
-        history = order.loaded_history()
-        with self._numbering:
-            self._equal_steps = self._equal_steps or EqualSteps(history)
-        return self._equal_steps.match(same, opaque, name=name)
-
-    async def _check_match(self, doing: Doing, match: Match, history: History) -> None:
-        """Refuse a record with other values, or hold a step back: see `equal_steps.py`."""
-        recorded, steps = await self._all(), match.steps
-
-        def has_record(key: str) -> bool:
-            return key in recorded or history.has_outcome(key)
-
-        if match.is_assumed and steps.settle(match, has_record=has_record(doing.key)):
-            steps.refuse(match, name=doing.name)
-        is_checked = history.checks_replay and doing.place and not history.may_skip  # by `_admit`
-        if match.is_held and not is_checked and doing.key not in recorded:
-            is_behind = functools.partial(steps.has_unclaimed, match, has_record=has_record)
-            await hold_while(
-                is_behind, history, since_s=doing._began_s, is_awaited=doing.is_awaited
-            )
-            if is_behind():
-                steps.refuse(match, name=doing.name)
 
     def begin_here(self, doing: Doing, /) -> bool:
         """Begin a new step in the caller's thread. Return False if it still needs `recall`.
@@ -458,9 +354,7 @@ class Steps:
         order, secrets = doing.order, self._known_secrets()
         if not self._is_loaded or order is None or secrets is None or doing.files:
             return False
-        if doing.key[:_KEY_CHARS] in self._unclaimed:  # it may have a record
-            return False
-        if doing.match and (doing.match.is_assumed or doing.match.is_held):
+        if self._known and doing.key in self._known:
             return False
         if order.history.must_stop or order.history.is_unproven:
             return False
@@ -473,18 +367,14 @@ class Steps:
         return not order.must_flush
 
     async def recall(self, doing: Doing) -> Doing:
-        """Give the step the value that an earlier attempt has left, if any. Raises as `begin`."""
+        """Give the step the value that an earlier attempt has left, if any. Raises `Conflict`."""
         if doing.has_begun and doing.order is not None:
             await doing.order.flush(self._cluster, cleans_up=doing.cleans_up)
             return doing
         recorded, doing.steps = await self._all(), self
-        known = recorded.get(doing.key) or recorded.get(doing.plain_key)
-        if doing.match is not None and doing.order is not None:
-            await self._check_match(doing, doing.match, doing.order.history)
-        if known is None:
-            if doing.order is not None:
-                await self._admit(doing, doing.order)
-            self._refuse_replaced(doing)
+        known = recorded.get(doing.key)
+        if known is None and doing.order is not None:
+            await self._admit(doing, doing.order)
         if doing.order is not None:
             await self._follow_history(doing, doing.order, is_known=known is not None)
         if known is None:
@@ -495,8 +385,6 @@ class Steps:
             if doing.files:
                 self.files.claim(doing.files, [step.key for step in doing.lineage()])
             return doing
-        _refuse_changed(doing, made_by=known.work)
-        self._unclaimed[known.key[:_KEY_CHARS]].pop(known.key, None)
         doing.is_known = True
         doing.value, with_files = await self._loaded(doing, known.value, known.blob)
         if doing.files or with_files is not None:
@@ -514,8 +402,6 @@ class Steps:
             )
             if is_behind():
                 history.leave("its script had other arguments and steps in an earlier attempt")
-        if doing.inputs.lambdas and doing.place and not history.may_skip:
-            await self._await_proof_of_python(doing, history)
         stops = history.stops_at(*keys) and not doing.cleans_up
         if stops or (history.is_unproven and doing.place and not history.has_begun(*keys)):
             await catch_up(
@@ -527,22 +413,6 @@ class Steps:
             if stops:
                 history.stop()
             history.check_proven(f"starts step '{(await self.secrets()).masked(doing.name)}'")
-
-    async def _await_proof_of_python(self, doing: Doing, history: History) -> None:
-        """0.6.0 did not record its Python, so an unclaimed record of this name may be the step's own."""
-
-        def is_behind() -> bool:
-            is_unsure = self._earlier_keys is not None and self._earlier_keys.is_unsure
-            keys = list(self._unclaimed.get(doing.key[:_KEY_CHARS], ())) if is_unsure else []
-            return any(history.recorded.get(STEP_ENTRY + key) for key in keys)
-
-        if not doing.is_sequential:
-            await hold_while(
-                is_behind, history, since_s=doing._began_s, is_awaited=doing.is_awaited
-            )
-        if is_behind():
-            name = (await self.secrets()).masked(doing.name)
-            history.leave(f"it starts step '{name}' with other inputs than an earlier attempt")
 
     async def _restore_files(self, doing: Doing, record: WithFiles | None) -> None:
         try:
@@ -585,12 +455,6 @@ class Steps:
         if not is_known:
             await order.flush(self._cluster, cleans_up=doing.cleans_up)
 
-    def _refuse_replaced(self, doing: Doing) -> None:
-        """An earlier attempt may have a step of this name and arguments that nothing has claimed."""
-        makers = self._unclaimed.get(doing.key[:_KEY_CHARS], {}).values()
-        if makers and _label(doing.work) not in makers:
-            _refuse_changed(doing, made_by=next(iter(makers)))
-
     def _preview_input(self, doing: Doing, secrets: OwnSecrets) -> None:
         """Before the step runs, because it may change its arguments."""
         if os.environ.get("TITAN_STEP_PREVIEWS") != "0":
@@ -598,10 +462,10 @@ class Steps:
             doing.input = preview_of_call(*doing.call, names=names, mask=secrets.masked)
 
     async def end(self, doing: Doing, value: Any, *, together: Effect | None = None) -> Any:
-        """Commit the value under the attempt's fence; answers it, or what another thread's equal step has
-        committed before. Raises `Conflict` once the attempt is superseded.
+        """Commit the value and return it. Raises `Conflict` once the attempt is superseded.
 
-        `together`: an effect that happens with it or not at all."""
+        `together`: an effect that happens with it or not at all.
+        """
         attempt = AttemptId(self._me.attempt)
         costs = [Spend(unit=unit, amount=amount) for unit, amount in doing.due.items()]
         others = (*costs, *(() if together is None else (together,)))
@@ -621,13 +485,15 @@ class Steps:
                 for cost in costs:  # the work was done, although it is refused
                     await self._cluster.write(cost, attempt=attempt)
                 raise
-            if first is None:
-                self.files.confirm(doing.key)
+            if first is not None and tuple(first) != (step.value, step.blob):
+                note_if_refusal(refusal := needs_key(doing.name, IN_PROCESSES))
+                raise refusal
+            self.files.confirm(doing.key)
             _pass_files_up(doing, doing.files | doing.inner_files)
         doing._shared.recorded_steps.add(doing.key)
-        if doing.order is not None:
-            doing.order.history.confirm(step.history)
-        return value if first is None else (await self._loaded(doing, *first))[0]
+        if (order := doing.order or current_order()) is not None:
+            order.history.confirm(step.history)
+        return value
 
     async def _record_of(self, doing: Doing, value: Any) -> RecordStep:
         data = _encoded(value, doing)
@@ -657,12 +523,14 @@ class Steps:
             history |= doing.order.history.turns.times_of(doing.turn_key)
             if paths and doing.is_in_node:
                 history[f"{_NODE_FILES}{doing.above} {doing.key}"] = b""
+        elif (order := current_order()) is not None:  # A wait makes the task replay too.
+            history = order.history.due()
         messages = doing.messages if doing.input is not None else []
         return RecordStep(
             history=history,
             key=doing.key,
             name=name,
-            work=_label(doing.work),
+            work=name_of(doing.work),
             value=b"" if blob else data,
             blob=blob,
             above=doing.above,
@@ -689,11 +557,11 @@ class Steps:
             self._secrets = OwnSecrets({})
         return self._secrets
 
-    async def _all(self, cluster: Cluster | None = None) -> dict[str, StepValue]:
+    async def _all(self) -> dict[str, StepValue]:
         if self._known is None:
             found: dict[str, StepValue] = {}
             query = GetStepValues(run=RunId(self._me.run), job=JobId(self._me.job))
-            while page := await (cluster or self._cluster).read(query, list[StepValue]):
+            while page := await self._cluster.read(query, list[StepValue]):
                 found.update((step.key, step) for step in page)
                 query = msgspec.structs.replace(query, after=page[-1].key)
             for step in found.values():
@@ -702,8 +570,6 @@ class Steps:
             if self._known is None:  # another step may have asked meanwhile
                 self._known = found
                 shared_by(self._me.attempt).recorded_steps.update(found)
-                for key, step in found.items():
-                    self._unclaimed.setdefault(key[:_KEY_CHARS], {})[key] = step.work
                 self._inline_bytes = sum(len(step.value) for step in found.values())
         return self._known
 
@@ -720,24 +586,6 @@ def _pass_files_up(doing: Doing, paths: Iterable[str]) -> None:
     """A replay of an enclosing step skips this one, so its record needs these files too."""
     for step in doing.lineage():
         step.inner_files.update(paths)
-
-
-def _key_of(above: str, call: list[bytes], inputs: bytes) -> str:
-    """Return the key that equal steps share, which lacks their number."""
-    key = digest(above.encode(), *call).hex()[:_KEY_CHARS]
-    return f"{key}.{inputs.hex()[:_KEY_CHARS]}" if inputs else key
-
-
-def _call_parts(
-    name: str,
-    args: Sequence[Any],
-    kwargs: Mapping[str, Any],
-    *,
-    data: Callable[[Any], bytes] = of_data,
-) -> list[bytes]:
-    named = [key.encode() + b"=" + data(kwargs[key]) for key in sorted(kwargs)]
-    texts = [one.encode(errors="surrogatepass") for one in (name, part_here())]
-    return [texts[0], *map(data, args), *named, *filter(None, texts[1:])]
 
 
 def _decoded(data: bytes, doing: Doing) -> Any:
@@ -759,10 +607,6 @@ async def _finish_calls(doing: Doing) -> None:
         except Exception as error:
             doing.fail(error)
             raise
-
-
-def _by_key() -> None:
-    """Stands in for the function of a step with an explicit key, whose inputs are not compared."""
 
 
 def _parameters(work: Callable[..., Any]) -> list[str]:
@@ -801,9 +645,6 @@ def _encoded(value: Any, doing: Doing) -> bytes:
         is_same = False
     if not is_same:
         data = _pickled(value, doing)
-    if changed := doing.inputs.with_changes(value):
-        with contextlib.suppress(CannotTravel):
-            data = _pickled(changed, doing)
     if len(data) > OUTPUT_BLOB_BYTES_MAX:
         raise LimitExceeded(
             f"step {doing.name!r} has a result of {len(data)} bytes; at most {OUTPUT_BLOB_BYTES_MAX}",
@@ -828,57 +669,3 @@ def _awaited(hint: Any) -> Any:
     if isinstance(origin, type) and issubclass(origin, Awaitable):
         return typing.get_args(hint)[-1]
     return hint
-
-
-def _refuse_changed(doing: Doing, *, made_by: str) -> None:
-    name_before, _, source_before = made_by.partition("@")
-    name, _, source = _label(doing.work).partition("@")
-    if name != name_before and _INLINED.sub("", name) != _INLINED.sub("", name_before):
-        why = f"but now calls {name}"
-    elif source and source_before and source != source_before and not doing.has_kept_steps:
-        code = inspect.unwrap(doing.work).__code__
-        if f"@{source_before}" in map(_mark, normalized_sources(_source_of(code))):
-            return
-        why = "whose code has changed since"
-    else:
-        return
-    raise Conflict(
-        f"step {doing.name!r} was recorded by {name_before}, {why}",
-        hint=how_to_go_back()
-        if doing.has_kept_steps
-        else _advice(doing, "give the step another name, or ", for_adapter="") + "start a new run",
-        reason="step_changed",
-    )
-
-
-def _advice(doing: Doing, own: str, *, for_adapter: str) -> str:
-    """The user cannot choose the name or key of an adapter's step."""
-    return for_adapter if name_of(doing.work).startswith("titan.integrations.") else own
-
-
-def _label(work: Callable[..., Any]) -> str:
-    """Module and name of a function; of the user's own, `@` and a digest of its source too."""
-    code = getattr(inspect.unwrap(work), "__code__", None)
-    name = name_of(work)
-    if not isinstance(code, CodeType) or name.startswith("titan."):
-        return name
-    return name + _source_mark(code)
-
-
-@functools.lru_cache(maxsize=1024)
-def _source_mark(code: CodeType) -> str:
-    """Comments and layout do not count. Libraries have none: workers may differ in their versions."""
-    if code.co_name == "<lambda>" or is_installed(Path(code.co_filename).resolve()):
-        return ""
-    try:
-        return _mark(ast.unparse(syntax_trees.parse(_source_of(code))))
-    except (OSError, SyntaxError):
-        return ""
-
-
-def _source_of(code: CodeType) -> str:
-    return textwrap.dedent(inspect.getsource(code))
-
-
-def _mark(source: str) -> str:
-    return "@" + digest(source.encode()).hex()[:8]

@@ -207,9 +207,7 @@ class Waits:
         if lender is not None and shared_by(attempt).suspend_after_s < math.inf and not what.lock:
             from titan.sdk.task.steps import Steps
 
-            self._steps = self._steps or Steps(
-                self._cluster, identity(), asked=shared_by(attempt).waited
-            )
+            self._steps = self._steps or Steps(self._cluster, identity())
             under_way = shared_by(attempt).doing
             under_way.add(waiting)  # suspended now, the job would not be resumed for this wait
             try:

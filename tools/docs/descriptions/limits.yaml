@@ -81,16 +81,11 @@ Runs:
   CATCH_UP_POLL_S: Interval at which a new step checks whether the replay has caught up
   HISTORY_BYTES_MAX: Record of what a job has observed, such as signals and errors, for its replay
   STEPS_BYTES_PER_JOB_MAX: Inline step results per job
-  STEP_INPUT_DIGESTS_MAX: Objects in the inputs of steps whose digests a process remembers
+  HISTORY_ENTRIES_DUE_MAX: Detached calls that a task remembers before it writes them to its history
   DECLARED_FILES_BYTES_MAX: A file or folder that a step declares
   STEP_MESSAGE_BYTES_MAX: One message of a conversation
   STEP_MESSAGES_BYTES_MAX: Messages of one step
   APPROVAL_REQUEST_BYTES_MAX: Action and arguments of `request_approval`
-  OPAQUE_INPUT_PARTS_MAX: Values that a step compares in one attribute of a library object
-  OPAQUE_INPUT_BYTES_MAX: Data that a step compares in one attribute of a library object
-  OPAQUE_REREAD_PARTS_MAX: Values in a library object that is read again for each step
-  OPAQUE_REREAD_BYTES_MAX: Data in a library object that is read again for each step
-  OPAQUE_INPUTS_PINNED_MAX: Library objects without weak references that steps keep alive to recognize them
   STEP_TEXT_BYTES_MAX: Step name, key and function
   DEPENDENCIES_AT_ONCE: Dependencies between runs that the masters resolve in one step
   WAITS_MAX: Simultaneous waits reported per task
@@ -272,8 +267,6 @@ Workers, pools and services:
   CURRENT_CODE_RUNS_MAX: Newest tasks of its application in which it looks
   REPLACED_CALLS_WAIT_S: Time that a retried task waits for the running calls of an earlier attempt
   REPLAYED_ORDER_WAIT_S: Time that a replay waits for the recorded order while nothing else moves
-  OTHER_PYTHON_TIMEOUT_S: Time for another version of Python to compile a file whose steps it has recorded
-  OTHER_PYTHON_ANSWERS_KEPT: Files compiled by other versions of Python that a process remembers
   WARM_SOURCE_BYTES_MAX: Source code that a worker reads to find a program's leading imports
   WARM_PICKLE_BYTES_MAX: The same for the beginning of a pickled call
   WARM_PROGRAMS_MAX: Programs whose leading imports a worker remembers
