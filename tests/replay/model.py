@@ -143,7 +143,7 @@ def _finished(cell: Cell) -> Outcome:
 
 
 def allowed(cell: Cell) -> list[Outcome]:
-    """The outcomes that the rules allow. A program returns the reason of a refusal."""
+    """The outcomes that the rules allow. The result of a refused job is the reason."""
     refusals = []
     for place, action in enumerate(cell.actions):
         work = work_of(action)
@@ -152,7 +152,7 @@ def allowed(cell: Cell) -> list[Outcome]:
         job = Job()
         job.attempt(cell.actions[:place])
         job.ledger.update(work.before_refusal)
-        refusals.append(Outcome("COMPLETED", work.must_refuse or work.may_refuse, job.ledger))
+        refusals.append(Outcome("FAILED", work.must_refuse or work.may_refuse, job.ledger))
         if work.must_refuse:  # rule 4
             return refusals
     return [_finished(cell), *refusals]  # rule 5

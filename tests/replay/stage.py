@@ -235,6 +235,8 @@ class Stage:
         job = await self.client.jobs.get(one.run, one.job)
         if job.state == "COMPLETED":
             result = await self.client.jobs.output(one.run, one.job)
+        elif one.noted("refused"):
+            result = one.noted("refused")[0]
         else:
             result = json.loads([*one.noted("result"), "null"][0])
         one.outcome = model.Outcome(job.state, result, Counter(ledger.read(one.ledger)))

@@ -301,8 +301,7 @@ def play(ledger: str, actions: list[str], then: str):
     try:
         values = [globals()[one.replace(":", "_")](ledger, n) for n, one in enumerate(actions)]
     except Conflict as error:
-        if error.reason in ("step_needs_key", "unrecorded_order"):
-            return error.reason
+        note(ledger, "refused", error.reason)
         raise
     interrupt(ledger, then)
     values += [signal_read(ledger, 0) for action in actions if action == "signal:read"]
