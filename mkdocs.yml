@@ -67,6 +67,7 @@ nav:
   - Concepts:
       - concepts/pipelines-runs-jobs.md
       - concepts/contract.md
+      - concepts/replay.md
       - concepts/high-availability.md
       - concepts/scheduling.md
       - concepts/glossary.md

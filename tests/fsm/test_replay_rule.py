@@ -6,7 +6,9 @@ import pytest
 from msgspec.structs import replace
 
 from tests.fsm.driver import MachineDriver, job
+from tests.fsm.test_files import ONE, files, publish
 from titan.api.calls import GetEarlierCalls
+from titan.api.files import PublishCheckpoint
 from titan.api.jobs import FinishAttempt
 from titan.api.repairs import RepairRun
 from titan.api.runs import AddJobs, RetryJob
@@ -100,6 +102,15 @@ def test_a_task_that_has_started_over_needs_a_new_reason_to_replay(machine):
         task.fails()
         machine.do(RepairRun(run=task.run, start_over=start_over))
         assert task.starts().first_attempt == number
+
+
+def test_a_checkpoint_below_a_task_makes_it_replay(machine):
+    task = Task(machine)
+    call = machine.assign(task.run, "call")
+    publish(machine, ONE)
+    machine.do(PublishCheckpoint(attempt=call, manifest=files(epoch=ONE), taken_ms=1))
+    task.fails()
+    assert task.starts().first_attempt == 1
 
 
 def test_a_wait_below_a_task_makes_its_automatic_retry_replay(machine):

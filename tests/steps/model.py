@@ -1,4 +1,4 @@
-"""Judges a ledger of effects by the manual: "Errors", "Cancellation" and "What an attempt inherits".
+"""Judges a ledger of effects by the manual: the rules of replay, "Errors" and "Cancellation".
 
 Its rules note their violations, because a program could catch an exception.
 """

@@ -95,7 +95,9 @@ class EarlierCall(msgspec.Struct, frozen=True, array_like=True, gc=False):
     is_live: bool = False  # a function call that has not ended, and is not detached
     is_over: bool = False
     is_outdated: bool = False  # a repair has named it
-    has_steps: bool = False  # or a call below it has, so that it must not be made anew
+    has_steps: bool = (
+        False  # or a checkpoint, or a call below it has steps: it must not be made anew
+    )
     object: str = ""  # the name of the keyed object whose method it is
 
 
@@ -110,12 +112,9 @@ class EarlierCalls(msgspec.Struct, frozen=True, kw_only=True):
     has_steps: bool = False
     replayed_steps: tuple[str, ...] = ()  # unfinished ones, inside which it has recorded others
     kept_failure: str = ""  # a call whose failure it has gone on from, and finds again
-    cleanup: str = ""  # what rules out a replay: the name of its step `CLEANUP_AFTER_STEPS`
+    cleanup: str = ""  # for a worker of 0.7.0: the name of its step `CLEANUP_AFTER_STEPS`
     history: dict[str, bytes] = {}  # since `first_attempt`
-    has_failed: bool = False  # its last attempt, by itself: it was not killed or suspended
     has_checkpoint: bool = False
-    # What has run below tasks of the same name that were made anew, by task.
-    replaced_calls: dict[JobId, tuple[JobId, ...]] = {}
     checks_replay: bool = False  # other code may have recorded its steps
     cleans_up: bool = False  # it was cancelled, and is only woken to clean up
 

@@ -22,8 +22,8 @@ from titan.fsm.kernel.handlers import Stamp, Turn
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.results.callers import (
     attempt_of,
+    has_completed,
     has_futures,
-    has_raised,
     has_work,
     is_below_submit,
     is_future,
@@ -31,7 +31,6 @@ from titan.fsm.results.callers import (
     is_request,
     progress_of,
     steps_of,
-    tasks_above,
 )
 from titan.fsm.rules.job_kinds import asks_for_worker
 from titan.fsm.rules.retry_policy import decode_spec
@@ -126,6 +125,10 @@ def earlier_calls(state: State, run: Run, task: Job) -> EarlierCalls:
             return not (_is_resumed_for(job, task) or _is_replayed(run, job, task))
         return _is_stale(run, job, task.id) or _runs_again(run, job, task)
 
+    def has_progress(job: Job) -> bool:
+        is_resumable = not has_completed(job) and job.id in state.checkpoints.get(run.id, ())
+        return is_resumable or has_work(state, run, job) or _may_have_changed_state(job)
+
     progress, steps = progress_of(run, task), steps_of(state, run, task)
     # A search of the run would make a map of tasks that ask quadratic.
     has_added_nothing = task.attempts == 1 and progress is None
@@ -136,8 +139,7 @@ def earlier_calls(state: State, run: Run, task: Job) -> EarlierCalls:
             not (job.state.is_over or job.added.is_detached or decode_spec(job).call is None),
             job.state.is_over,
             job.added.is_outdated,
-            (has_work(state, run, job) or _may_have_changed_state(job))
-            and not is_left_behind(run, job),
+            has_progress(job) and not is_left_behind(run, job),
             wanted_by(job).name if job.features & Feature.OBJECT else "",
         )
         for job in (() if has_added_nothing else read_only(run.jobs).values())
@@ -158,9 +160,7 @@ def earlier_calls(state: State, run: Run, task: Job) -> EarlierCalls:
         kept_failure=next((job.id for job in jobs if _is_replayed(run, job, task)), ""),
         cleanup="" if cleanup is None else cleanup.name,
         history=history,
-        has_failed=has_raised(task) or _was_not_retried(task),
         has_checkpoint=task.id in state.checkpoints.get(run.id, ()),
-        replaced_calls=_replaced_calls(run, task),
         checks_replay=progress is not None and progress.checks_replay,
         cleans_up=cleanups.is_woken(run, task),
     )
@@ -169,31 +169,6 @@ def earlier_calls(state: State, run: Run, task: Job) -> EarlierCalls:
 def _may_have_changed_state(call: Job) -> bool:
     is_void = call.state.is_over and call.state is not JobState.COMPLETED
     return not is_void and changes_state(decode_spec(call))
-
-
-def _was_not_retried(task: Job) -> bool:
-    """Return whether the task's last attempt raised an error that `retry_on` does not list."""
-    if not (task.history and task.history[-1].cause == "call_failed"):
-        return False
-    call = decode_spec(task).call
-    return call is not None and bool(call.retry_on)
-
-
-def _replaced_calls(run: Run, task: Job) -> dict[JobId, tuple[JobId, ...]]:
-    if all(above.attempts == 1 for _, above in tasks_above(run, task)):
-        return {}
-    jobs, name = read_only(run.jobs), task.id.split(".")[-2:-1]
-    found: dict[JobId, list[JobId]] = {}
-    for job in jobs.values():
-        by = job.added.by if job.added is not None else task.id
-        has_run = job.state is JobState.COMPLETED or not job.state.is_over
-        if has_run and by != task.id and by.split(".")[-2:-1] == name:
-            found.setdefault(by, []).append(job.id)
-    return {
-        by: tuple(calls)
-        for by, calls in found.items()
-        if any(is_left_behind(run, call) for call, _ in tasks_above(run, jobs[by]))
-    }
 
 
 def sign(

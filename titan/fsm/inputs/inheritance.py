@@ -1,6 +1,6 @@
 """Decides what an attempt inherits from the earlier ones: steps, history, calls, checkpoint and signals.
 
-`inheritance` implements "What an attempt inherits" of `docs/reference/agents.md`, and changes
+`inheritance` implements rules 2 and 6 of `docs/concepts/replay.md`, and changes
 nothing. `progress.py` carries its decision out when an attempt is assigned, and `repairs/repeated_steps.py`
 asks it beforehand what a command will discard.
 """

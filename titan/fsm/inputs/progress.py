@@ -327,10 +327,13 @@ def note_command(turn: Turn, command: Command, *, attempt_id: AttemptId) -> None
                 _extend_history(progress, effect.history)
                 if effect.key:
                     run = turn.state.runs[attempt.run]
-                    note = _note_wait_below if effect.work == WAIT_WORK else _note_step_below
+                    note = _note_progress_below if effect.work == WAIT_WORK else _note_step_below
                     note(turn, run, run.jobs[attempt.job])
                 if effect.cleans_up:
                     _note_cleanup(turn.state, attempt, effect, progress)
+            else:
+                run = turn.state.runs[attempt.run]
+                _note_progress_below(turn, run, run.jobs[attempt.job])
             if isinstance(effect, RecordStep) and effect.follows_failure:
                 progress.went_on_ms = turn.at.now_ms
 
@@ -346,8 +349,8 @@ def _note_step_below(turn: Turn, run: Run, job: Job) -> None:
         progress.history[STEP_BELOW] = turn.at.now_ms.to_bytes(8)  # even if the history is full
 
 
-def _note_wait_below(turn: Turn, run: Run, job: Job) -> None:
-    """Make the tasks above the job replay. A wait is no effect, so a replaced call may repeat it."""
+def _note_progress_below(turn: Turn, run: Run, job: Job) -> None:
+    """Make the tasks above the job replay. A replaced call may repeat a wait or a checkpoint."""
     for call, task in tasks_above(run, job) if turn.state.version >= Since.ONE_REPLAY_RULE else ():
         if is_left_behind(run, call):
             return
