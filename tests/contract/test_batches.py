@@ -63,8 +63,25 @@ def crashing(numbers):
 if __name__ == "__main__":
     futures = [*crashing.map(range(3))]
     crashed = list(map(outcome, futures))
-    futures = [*filtered.map(range(3)), by_key.submit("k"), stepping.submit(1)]
-    print(json.dumps([*crashed, *map(outcome, futures), asyncio.run(filtered(5))]))
+    alone = [outcome(filtered.submit(n)) for n in range(3)]
+    futures = [by_key.submit("k"), stepping.submit(1)]
+    print(json.dumps([*crashed, *alone, *map(outcome, futures), asyncio.run(filtered(5))]))
+"""
+SHAPES = """
+@meeting(20, batch=20)
+def classify(items, shape):
+    return {
+        "tuple": (items, items),
+        "square tuple": (items, items, items, items),
+        "list": [items, items],
+        "one column": [items],
+        "filtered": [one for one in items if one],
+    }[shape]
+
+if __name__ == "__main__":
+    shapes = ("tuple", "square tuple", "list", "one column", "filtered")
+    calls = {shape: [classify.submit(n, shape) for n in range(4)] for shape in shapes}
+    print(json.dumps({shape: list(map(outcome, calls[shape])) for shape in shapes}))
 """
 
 
@@ -91,6 +108,18 @@ async def test_a_crash_or_a_wrong_result_fails_only_its_item(shared, tmp_path):
     assert "returned 0 results for a batch of 1" in dropped
     assert "must return a list or an array, not dict" in keys
     assert "belongs to none of the calls" in steps
+
+
+async def test_a_batch_with_the_wrong_shape_fails_as_a_whole(shared, tmp_path):
+    outcome = await run_main(shared, tmp_path, {**PYPROJECT, "main.py": MAIN + SHAPES})
+    counted = "ValueError('classify returned {} results for a batch of 4')".format
+    assert outcome.value == {
+        "tuple": [counted(2)] * 4,
+        "square tuple": ["TypeError('classify must return a list or an array, not tuple')"] * 4,
+        "list": [counted(2)] * 4,
+        "one column": [counted(1)] * 4,
+        "filtered": [counted(3)] * 4,
+    }
 
 
 def listed(items):

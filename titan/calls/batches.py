@@ -40,27 +40,29 @@ class Batched:
             raise TypeError(f"{self._function.__qualname__}() needs an item for {name!r}")
         return kwargs[name], Shared(args, {key: kwargs[key] for key in kwargs if key != name})
 
-    def call(self, items: list[Any], shared: Shared, *, then: Callable[[list[Any]], Any]) -> Any:
-        """Pass a result for each item to `then`. Returns a coroutine if the function does."""
-        (args, kwargs), at, count = shared, self._place, len(items)
+    def call(self, items: list[Any], shared: Shared, *, then: Callable[[Any], Any]) -> Any:
+        """Pass what the function returns to `then`. Returns a coroutine if the function does."""
+        (args, kwargs), at = shared, self._place
         returned = self._function(*args[:at], items, *args[at:], **kwargs)
         if not inspect.isawaitable(returned):
-            return then(self._results(returned, count=count))
+            return then(returned)
 
         async def later(waited: Awaitable[Any]) -> Any:
-            return then(self._results(await waited, count=count))
+            return then(await waited)
 
         return later(returned)
 
-    def _results(self, returned: Any, *, count: int) -> list[Any]:
+    def results(self, returned: Any, *, count: int) -> list[Any]:
+        """Return a result for each item. Raises `TypeError` or `ValueError` for another shape."""
         if returned is None:
             return [None] * count
         name = self._function.__qualname__
-        # Iterating over a dictionary or a table would give each call a key or a column.
-        if not (isinstance(returned, list | tuple) or hasattr(returned, "__dlpack__")):
-            raise TypeError(f"{name} must return a list or an array, not {type(returned).__name__}")
-        if len(returned) != count:
+        has_rows = isinstance(returned, list) or hasattr(returned, "__dlpack__")
+        if (has_rows or isinstance(returned, tuple)) and len(returned) != count:
             raise ValueError(f"{name} returned {len(returned)} results for a batch of {count}")
+        # Iterating over a dictionary, a table or `labels, scores` would give each call a key or a column.
+        if not has_rows:
+            raise TypeError(f"{name} must return a list or an array, not {type(returned).__name__}")
         # A row of a tensor is pickled with all of its storage, and so with the other calls' results.
         return [one.clone() if hasattr(one, "untyped_storage") else one for one in returned]
 
@@ -70,7 +72,7 @@ class Batched:
 
         def for_item(*args: Any, **kwargs: Any) -> Any:
             item, shared = self.split(args, kwargs)
-            return self.call([item], shared, then=lambda results: results[0])
+            return self.call([item], shared, then=lambda made: self.results(made, count=1)[0])
 
         functools.update_wrapper(for_item, self._function, updated=())
         hints, listed = hints_of(self._function), self._listed

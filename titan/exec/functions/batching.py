@@ -16,6 +16,7 @@ from types import CoroutineType
 
 import cloudpickle
 
+from titan.calls.batches import Batched
 from titan.common.singletons import OVERLAPPING
 from titan.exec.functions.codec import Stopped, run_coroutine
 from titan.exec.functions.left_threads import Started
@@ -98,16 +99,15 @@ class BatchingHost(OverlappingHost):
             batched = bound[0].target.batched
             assert batched is not None
             parts = [batched.split(one.args, one.kwargs) for one in bound]
-            made = batched.call([item for item, _ in parts], parts[0][1], then=list)
-            results = run_coroutine(made) if isinstance(made, CoroutineType) else made
+            made = batched.call([item for item, _ in parts], parts[0][1], then=lambda one: one)
+            returned = run_coroutine(made) if isinstance(made, CoroutineType) else made
         except BaseException as error:
             if len(calls) > 1:
                 self._split(calls)
                 return
             calls[0].outcome.set_exception(error)
         else:
-            for call, result in zip(calls, results, strict=True):
-                call.outcome.set_result(result)
+            _hand_out(batched, returned, calls)
         with self._reports.together():
             for call in calls:
                 self._finish(call)
@@ -121,6 +121,18 @@ class BatchingHost(OverlappingHost):
                 self._bind(call)
             if call.outcome.done():
                 self._finish(call)
+
+
+def _hand_out(batched: Batched, returned: object, calls: list[_Call]) -> None:
+    """A wrong shape is no item's fault. Halving would search for a size at which it is accepted."""
+    try:
+        results = batched.results(returned, count=len(calls))
+    except Exception as error:
+        for call in calls:
+            call.outcome.set_exception(error)
+    else:
+        for call, result in zip(calls, results, strict=True):
+            call.outcome.set_result(result)
 
 
 def _kind_of(call: _Call) -> object:
