@@ -76,3 +76,13 @@ def test_a_variable_that_compose_refuses_is_refused(tmp_path: Path, written: str
     with pytest.raises(UserError, match="line 2") as wrong:
         read_env_file(path, around={}, warn=pytest.fail)
     assert "hunter2" not in str(wrong.value)
+
+
+@pytest.mark.parametrize("start", ["A=", "export A = ", "A: "])
+@pytest.mark.parametrize(
+    "text", [r"\\files\reports", r"a\\\\b", r"a\\", r"\n\t\"\$A", "a\\\\\nb", r"^\\d+ # \\"]
+)
+def test_single_quotes_are_literal(tmp_path: Path, start: str, text: str) -> None:
+    path = tmp_path / ".env"
+    path.write_text(f"{start}'{text}' # \\\\\nB='it\\'s \\\\\\''\n")
+    assert read_env_file(path, around={}, warn=pytest.fail) == {"A": text, "B": r"it's \\'"}

@@ -75,13 +75,17 @@ def _value(
 ) -> str:
     written, value = binding.original.string, binding.value or ""
     quote = written.partition("=")[2].lstrip()[:1]
-    if quote == "'":
-        return value  # no expansion in single quotes, as in a shell
+    if quote == "'":  # Nothing is expanded, but the parser would make one backslash of two.
+        return _parsed(written.replace("\\\\", "\\\\" * 2))
     if quote == '"' and "\\$" in written:  # The parser would make `\$` and `\\$` alike.
         escaped = re.sub(r"\\.", lambda found: found[0].replace("\\$", "$$"), written)
-        value = next(parse_stream(io.StringIO(escaped))).value or ""
+        value = _parsed(escaped)
     unset = f"{where} refers to an unset variable, which is left empty; {_LITERAL}"
     try:
         return expand(value, known=known, on_unset=lambda: warn(unset))
     except ValueError as why:
         raise UserError(f"{where} {why}", hint=_LITERAL) from None
+
+
+def _parsed(assignment: str) -> str:
+    return next(parse_stream(io.StringIO(assignment))).value or ""
