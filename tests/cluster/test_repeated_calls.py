@@ -383,6 +383,24 @@ def step_races(way: str):
     return [choice, read.__wrapped__(["ledger"])]
 
 @task
+def durable_count(name, options):
+    step("count", lambda: Path(name).open("a").write("x"))
+
+@task(retries=1, isolated=True)
+def trains(way: str):
+    me = current()
+    if way != "equal-below":
+        step("replays", int)
+    (me.checkpoint_dir / "epoch").touch()
+    me.checkpoint()
+    options = dict.fromkeys("ab" if me.number == 1 else "ba")
+    for _ in range(1 + way.startswith("equal")):
+        call = durable_count.options(detach=way.endswith("detached"))
+        call.submit(str(Path(FOLDER, way)), options).result()
+    assert me.number == 2
+    return "trained"
+
+@task
 def yields():
     yield "a"
     raise KeyError
@@ -667,6 +685,16 @@ async def test_so_does_a_script_but_it_retries_a_raised_error_that_no_compensati
     async with AsyncClient() as client:
         found = await asyncio.gather(*map(outcome, expected))
     assert dict(zip(expected, found, strict=True)) == expected
+
+
+async def test_a_job_with_a_checkpoint_finds_its_calls_and_confuses_no_equal_ones(start, tmp_path):
+    expected = {
+        **dict.fromkeys(("call", "detached"), ("trained", "x")),
+        **dict.fromkeys(("equal", "equal-detached"), ("FAILED", "x")),
+        "equal-below": ("FAILED", "xx"),
+    }
+    found = zip(expected, await start("trains", *expected), strict=True)
+    assert {way: (output, (tmp_path / way).read_text()) for way, output in found} == expected
 
 
 async def test_the_future_of_a_generator_gives_the_items_before_its_error(start):

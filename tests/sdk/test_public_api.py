@@ -54,11 +54,13 @@ NAMES = [
     "TitanClient",
     "TitanJob",
     "ValueRef",
+    "as_completed",
     "current",
     "pipeline",
     "step",
     "task",
     "use_edition",
+    "wait",
 ]
 JOB = (
     "id, file=None, type='run', args=None, depends_on=None, port=0, is_archive=False, priority=1,"

@@ -25,6 +25,7 @@ CLEANUP_AFTER_STEPS: Final = "cleanup after steps"
 # How the keys of effects begin in a task's history: see `titan/sdk/task/history.py`.
 STEP_ENTRY: Final = "s "
 CALL_ENTRY: Final = "c "
+OPTIONAL_CALL: Final = b"i"  # begins the value of a call that a replay need not reach
 HISTORY_FULL: Final = "full"
 COMPENSATION_ENTRY: Final = "u "  # a step with `undoes` has begun
 STOP_ENTRY: Final = "z "  # it began because the task was cancelled or stopped

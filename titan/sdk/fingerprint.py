@@ -101,11 +101,12 @@ class DataWalk(UnorderedWalk):
     """Sees only what `==` compares, so that a replay finds its steps and calls with other code.
 
     An object that is equal only to itself, such as a client, counts by its class or its `__titan_key__()`,
-    and a function by the name under which it is imported. `is_whole` tells whether nothing was left out.
+    and a function by the name under which it is imported. `left_out` lists those with no key or name.
     """
 
     def __init__(self) -> None:
         super().__init__()
+        self.left_out: list[object] = []
         self._encode = json.JSONEncoder(sort_keys=True, default=self._described).encode
 
     def content(self, value: Any) -> bytes:
@@ -138,7 +139,7 @@ class DataWalk(UnorderedWalk):
         if issubclass(kind, enum.Enum):
             return [value.name or value.value]  # Flags without a member have no name.
         if kind.__eq__ is object.__eq__ or callable(value):
-            self.is_whole = self.is_whole and is_importable(value)
+            self.left_out += [] if is_importable(value) else [value]
             return []
         return [UnorderedWalk().content(value)]
 

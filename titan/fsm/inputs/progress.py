@@ -27,6 +27,8 @@ from titan.api.steps import (
     COMPENSATION_ENTRY,
     HISTORY_FULL,
     LATE_STEP,
+    OPTIONAL_CALL,
+    PLAIN_KEYS,
     SIGNAL_ENTRY,
     STEP_BELOW,
     STEP_ENTRY,
@@ -126,7 +128,10 @@ def _inherit(
     if inherits.history == "all":
         now.history, now.history_bytes = before.history, before.history_bytes
     elif inherits.history == "observations":
-        _extend_history(now, _without_effects(before.history))
+        calls = (
+            _optional_calls(before.history) if turn.state.version >= Since.ONE_REPLAY_RULE else {}
+        )
+        _extend_history(now, _without_effects(before.history) | calls)
     elif inherits.history == "signals":
         _extend_history(now, _lasting(before.history))
 
@@ -181,6 +186,14 @@ def _lasting(history: Mapping[str, bytes]) -> dict[str, bytes]:
 def _without_effects(history: Mapping[str, bytes]) -> dict[str, bytes]:
     effects = (STEP_ENTRY, CALL_ENTRY, UNDOING_ENTRY)
     return {key: b"" if key.startswith(effects) else value for key, value in history.items()}
+
+
+def _optional_calls(history: Mapping[str, bytes]) -> dict[str, bytes]:
+    """A replay that may skip its calls still finds them by these entries. Those of 0.7.0 are of no use."""
+    calls = ((key, value) for key, value in history.items() if key.startswith(CALL_ENTRY))
+    return {
+        key: OPTIONAL_CALL + value[1:] for key, value in calls if value and PLAIN_KEYS in history
+    }
 
 
 def _extend_history(progress: Progress, entries: Mapping[str, bytes]) -> None:

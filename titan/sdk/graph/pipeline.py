@@ -454,17 +454,16 @@ class Pipeline:
             raise
 
     def _data_of(self, task: Task[..., Any], spec: JobSpec, pickled: Any) -> CallData:
-        """A function that is sent by value may hold variables, which do not count."""
         from titan.sdk.task.children import data_of
 
-        _, args, kwargs = pickled
+        code, args, kwargs = pickled
         made = task.setup.arguments if isinstance(task.setup, Construction) else None
         receiver = made, task._object and task._object.name
-        data = data_of(
-            spec, task.job_name, values=(receiver, *args), named=kwargs, files=self._files
+        code = code if task.is_by_value and task.__wrapped__ is not operator.call else None
+        values = receiver, *args
+        return data_of(
+            spec, task.job_name, code=code, values=values, named=kwargs, files=self._files
         )
-        has_variables = task.is_by_value and task.__wrapped__ is not operator.call
-        return data._replace(is_whole=False) if has_variables else data
 
     def data_of(self, node: Node[Any]) -> CallData:
         """Returns what a replay of the task that has made this graph finds the call by."""

@@ -1,8 +1,8 @@
 """Finds a call in a task's history although its code has changed, or its dicts have another order.
 
 A call's name is a digest of all that it sends (`children.py`). Its entry also has a digest of its data
-alone, by which a replay finds it as it finds a step. Two calls may have equal data and differ in what that
-leaves out, such as the variables of a lambda. Those are matched only by their place in the main line.
+alone, by which a replay finds it as it finds a step. Two calls may have equal data and differ in the rest,
+such as the variables of a lambda. A call with another rest is matched only by its place in the main line.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _OWN_PYTHON: Final = f"{_PYTHON}3.{sys.version_info.minor}"
 
 def entry_of(target: str, data: CallData, *, place: bytes) -> bytes:
     """Return the value of a call's entry. `target` is its run, or the last part of its job's id."""
-    return place + f"{target} {data.digest}".encode()
+    return place + f"{target} {data.digest} {data.rest}".encode()
 
 
 def target_of(entry: bytes) -> str:
@@ -32,7 +32,7 @@ class CallEntries:
     """Those that one attempt has to find. Its `History` calls it under its lock."""
 
     def __init__(self, recorded: Mapping[str, bytes]) -> None:
-        self._by_data: dict[str, deque[str]] = {}  # Up to 0.7.0, an entry had no data.
+        self._by_data: dict[tuple[str, ...], deque[str]] = {}  # with and without the rest
         self._unclaimed: set[str] = set()
         self._claimed: set[str] = set()
         self._has_python = _OWN_PYTHON in recorded
@@ -42,8 +42,14 @@ class CallEntries:
 
     def add(self, key: str, entry: bytes) -> None:
         """Note a call of an earlier attempt."""
-        self._by_data.setdefault(entry.decode().partition(" ")[2], deque()).append(key)
+        data = tuple(entry.decode().split(" ")[1:])  # Up to 0.7.0, an entry had none.
+        for digests in {data, data[:1]}:
+            self._by_data.setdefault(digests, deque()).append(key)
         self._unclaimed.add(key)
+
+    def has_several(self, data: CallData) -> bool:
+        """Tell whether earlier attempts have made this call more than once."""
+        return len(self._by_data.get(data, ())) > 1
 
     def python_entry(self) -> dict[str, bytes]:
         """Return the entry that goes with the first call that this version of Python names."""
@@ -57,10 +63,11 @@ class CallEntries:
         """
         name, _, tail = base.rpartition(".")
         if prefix + tail not in self._unclaimed:
-            equal = self._first_with(data.digest)
-            if equal.startswith(prefix) and (data.is_whole or equal == due):
+            similar = self._first_with(data.digest)
+            equal = self._first_with(*data) or (similar if similar == due else "")
+            if equal.startswith(prefix):
                 tail = equal.removeprefix(prefix)
-            elif self._had_other_python and (equal or self._first_with("")):
+            elif self._had_other_python and (similar or self._first_with()):
                 return None
         while prefix + tail in self._claimed:  # An equal call has taken it by its data.
             tail = variant_of(f"{name}.{tail}", "taken").rpartition(".")[2]
@@ -69,8 +76,8 @@ class CallEntries:
             self._claimed.add(prefix + tail)
         return f"{name}.{tail}"
 
-    def _first_with(self, digest: str) -> str:
-        keys = self._by_data.get(digest, deque())
+    def _first_with(self, *digests: str) -> str:
+        keys = self._by_data.get(digests, deque())
         while keys and keys[0] not in self._unclaimed:
             keys.popleft()
         return keys[0] if keys else ""

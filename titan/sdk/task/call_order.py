@@ -39,8 +39,8 @@ from titan.sdk.runtime import default_link
 from titan.sdk.task.blocking import Blocking
 from titan.sdk.task.children import CallData, Namer, variant_of
 from titan.sdk.task.context import identity, shared_by, task_attempt
-from titan.sdk.task.equal_steps import EqualSteps
-from titan.sdk.task.history import History
+from titan.sdk.task.equal_steps import EqualSteps, has_checkpoint
+from titan.sdk.task.history import SKIPS_CALLS, History
 from titan.sdk.task.holding import has_old_records, hold, read_stored_keys
 from titan.sdk.task.retried_errors import error_chain
 from titan.spec.call_marks import FOLDER_VARIABLE
@@ -258,6 +258,12 @@ class CallOrder:
         self._watch_exit()
         if self._shared.recorded_steps:  # Without any, a retry may well start afresh.
             self.check_order()
+            if base.endswith("-2") and has_checkpoint():
+                hint = "pass what tells them apart as an argument"
+                note_if_refusal(
+                    error := Conflict(f"the task {SKIPS_CALLS}", hint=hint, reason="step_needs_key")
+                )
+                raise error
         return self.history.claim_call(base, data, is_detached=is_detached)
 
     def check_order(self) -> None:

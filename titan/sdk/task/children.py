@@ -21,7 +21,7 @@ from titan.calls import maps
 from titan.calls.arguments import is_reused
 from titan.common.singletons import attempt_variables, per_attempt
 from titan.ids import Digest, JobId
-from titan.sdk.fingerprint import DataWalk, Walk, digest
+from titan.sdk.fingerprint import DataWalk, UnorderedWalk, Walk, digest
 from titan.sdk.task.context import current_step, part_here
 
 if TYPE_CHECKING:
@@ -29,16 +29,17 @@ if TYPE_CHECKING:
 
 _KEY_CHARS: Final = 12
 _DATA_CHARS: Final = 10
+_REST_CHARS: Final = 6  # It only tells apart calls with equal data.
 _ID_CHARS: Final = 120  # with room for a number
 _ARGUMENT_DEPTH: Final = 2  # of the positional arguments in `pickled`
 _encoder = msgspec.msgpack.Encoder(order="sorted")
 
 
 class CallData(NamedTuple):
-    """Stands for a call without its code. `is_whole`: no other call can have the same."""
+    """Stands for a call without its code. `rest` stands for that code and for objects without `==`."""
 
     digest: str
-    is_whole: bool
+    rest: str
 
     def after(self, parents: Iterable[str]) -> CallData:
         """Return that of the call with these parents, once they have their final names."""
@@ -50,7 +51,13 @@ Namer = Callable[[str, CallData], str]
 
 
 def data_of(
-    spec: JobSpec, name: str, *, values: Sequence[object], named: Mapping[str, object], files: bytes
+    spec: JobSpec,
+    name: str,
+    *,
+    code: object,
+    values: Sequence[object],
+    named: Mapping[str, object],
+    files: bytes,
 ) -> CallData:
     """Return that of a call with these arguments. A delay may be computed from the time."""
     options = msgspec.structs.replace(spec, call=None, depends_on=(), bundle=Digest(""), delay_ms=0)
@@ -63,12 +70,13 @@ def data_of(
     ]
     head = name.encode(), _encoder.encode(options), files, _scope()
     found = digest(*head, *(content for content, _ in parts))
-    return CallData(found.hex(), all(is_whole for _, is_whole in parts))
+    rest = digest(UnorderedWalk().content(code), *(left_out for _, left_out in parts))
+    return CallData(found.hex(), rest.hex()[:_REST_CHARS])
 
 
-def _data_of(value: object) -> tuple[bytes, bool]:
+def _data_of(value: object) -> tuple[bytes, bytes]:
     walk = DataWalk()
-    return walk.content(value), walk.is_whole
+    return walk.content(value), b"".join(map(UnorderedWalk().content, walk.left_out))
 
 
 def _scope() -> bytes:

@@ -56,7 +56,7 @@ class EqualSteps:
             self._latest[same] = now
         if before is not None and not _follows(now, before):
             raise needs_key(name, "run in concurrent threads or asyncio tasks")
-        if before is not None and _has_checkpoint():
+        if before is not None and has_checkpoint():
             raise needs_key(
                 name, "run in a job that skips some when it resumes from its checkpoint"
             )
@@ -100,7 +100,8 @@ def _is_alive(pid: int) -> bool:
     return psutil.pid_exists(pid)
 
 
-def _has_checkpoint() -> bool:
+def has_checkpoint() -> bool:
+    """Tell whether the job has saved files from which it would resume."""
     with contextlib.suppress(KeyError, OSError):
         return any(Path(os.environ["TITAN_CHECKPOINT_DIR"]).iterdir())
     return False

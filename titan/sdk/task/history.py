@@ -36,6 +36,7 @@ from titan.api.steps import (
     DEAD_END,
     HISTORY_FULL,
     LATE_STEP,
+    OPTIONAL_CALL,
     PLAIN_KEYS,
     POSITION_ENTRY,
     SIGNAL_ENTRY,
@@ -70,7 +71,6 @@ RACE: Final = "r "  # before the answers of one `wait` or `as_completed`
 _PLACE: Final = "place "  # before the path of a folder; the value is its label
 _DETACHED: Final = "d "  # before a script's tag and a call's name; the value has its run
 _MAIN, _BESIDE = b"m", b"b"  # how the value of an effect begins. Without one, it is only known
-_INSIDE: Final = b"i"  # the same for a call that a replay need not reach
 _HAS_STORED_KEYS: Final = b"stored"  # in `PLAIN_KEYS`: see `stored_keys.py`
 _HINT: Final = (
     "get times, random values and data that may change from a step, or give the step a key; "
@@ -79,6 +79,7 @@ _HINT: Final = (
 UNRECORDED_ORDER: Final = (
     "the task has seen in which order its calls end, in a way that Titan cannot record for a retry"
 )
+SKIPS_CALLS: Final = "makes equal calls, and skips some of them when it resumes from its checkpoint"
 ORDER_HINT: Final = (
     "import wait and as_completed from titan.sdk, and use those in place of concurrent.futures, "
     "client.as_completed and add_done_callback; or move that code into a step"
@@ -196,7 +197,7 @@ class History:
                     self._expect_step(key)
             elif key.startswith(CALL_ENTRY) and value:
                 self._calls.add(key, value)
-                job = None if value.startswith(_INSIDE) else calls.get(target_of(value))
+                job = None if value.startswith(OPTIONAL_CALL) else calls.get(target_of(value))
                 if job and earlier.calls[job].has_steps:
                     self._expect(key, f"call {job}")
                     self._with_steps[job] = None
@@ -218,9 +219,9 @@ class History:
             tags = (key.split(" ")[1] for key in self.recorded if key.startswith(_DETACHED))
             self._tag = next(tags, "")
         for key, value in self.recorded.items():
-            if key.startswith(f"{_DETACHED}{self._tag} ") and not self._has_checkpoint:
+            if key.startswith(f"{_DETACHED}{self._tag} "):
                 self._calls.add(key, value)
-                if not value.startswith(_INSIDE):
+                if not (value.startswith(OPTIONAL_CALL) or self._has_checkpoint):
                     self._expect(key, f"detached call {target_of(value)}")
 
     def _expect_step(self, entry: str) -> None:
@@ -401,6 +402,8 @@ class History:
         """Return the name that an earlier attempt gave this call, or else one that no other call has."""
         prefix = f"{_DETACHED}{self._tag} " if is_detached else CALL_ENTRY
         with self._lock:
+            if self._has_checkpoint and self._calls.has_several(data):
+                self.leave(f"it {SKIPS_CALLS}", hint=_NEW_RUN)
             due = next(iter(self._unreached_main), "") if self.place() == _MAIN else ""
             found = self._calls.claim(base, data, prefix=prefix, due=due)
             if found is None:
@@ -470,7 +473,7 @@ class History:
         if not self.is_in_child():
             self._due |= self._calls.python_entry()
             self._due[key] = entry_of(
-                target, data, place=_INSIDE if is_harmless else place or _INSIDE
+                target, data, place=OPTIONAL_CALL if is_harmless else place or OPTIONAL_CALL
             )
 
     def check_order(self) -> None:
