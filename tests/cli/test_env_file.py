@@ -86,3 +86,19 @@ def test_single_quotes_are_literal(tmp_path: Path, start: str, text: str) -> Non
     path = tmp_path / ".env"
     path.write_text(f"{start}'{text}' # \\\\\nB='it\\'s \\\\\\''\n")
     assert read_env_file(path, around={}, warn=pytest.fail) == {"A": text, "B": r"it's \\'"}
+
+
+@pytest.mark.parametrize("form", ["$A", "${A}", "${A:-x}", "${A?}", "${NO:-$A}", "${A:+${A}}"])
+@pytest.mark.parametrize("shape", ["one line", "many lines", "growing"])
+def test_expansion_stops_at_the_size_of_a_job(tmp_path: Path, form: str, shape: str) -> None:
+    lines = {
+        "one line": f"B={form * 70}\n",
+        "many lines": "".join(f"B{n}={form}\n" for n in range(70)),
+        "growing": f"A={form * 10}\n" * 3,
+    }
+    path = tmp_path / ".env"
+    path.write_text(f"A={'x' * 1024}\n{lines[shape]}")
+    with pytest.raises(UserError, match=r"line \d+ .* more than 65536 characters"):
+        read_env_file(path, around={}, warn=pytest.fail)
+    path.write_text(f"A={'x' * 1024}\nB={form * 64}\nC={'y' * 70_000}\n")
+    assert len(read_env_file(path, around={}, warn=pytest.fail)["B"]) == 65_536

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import re
+from collections import ChainMap
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
@@ -12,7 +13,7 @@ from dotenv.parser import Binding, parse_stream
 
 from titan.errors import UserError
 from titan.files.text_files import read_text
-from titan.pipeline_file.interpolation import expand
+from titan.pipeline_file.interpolation import Expander
 from titan.spec.secrets import why_not_name
 
 _LITERAL: Final = "write $$ for a dollar sign, or put the value in single quotes"
@@ -36,6 +37,7 @@ def read_env_file(
     Those come before `earlier`, the variables of earlier files.
     """
     found: dict[str, str] = {}
+    expander = Expander(ChainMap(dict(around), found, dict(earlier)))
     for binding in parse_stream(io.StringIO(_ASSIGNMENT.sub(r"\1=\2", read_text(path)))):
         where = f"{path}, line {_line_of(binding)}"
         if binding.error:
@@ -45,8 +47,7 @@ def read_env_file(
         if binding.key is not None:
             _check_name(binding.key, where=where)
             if binding.value is not None:
-                known = {**earlier, **found, **around}
-                found[binding.key] = _value(binding, known, where=where, warn=warn)
+                found[binding.key] = _value(binding, expander, where=where, warn=warn)
             elif binding.key in around:
                 found[binding.key] = around[binding.key]
     return found
@@ -70,9 +71,7 @@ def _check_name(name: str, *, where: str) -> None:
         )
 
 
-def _value(
-    binding: Binding, known: Mapping[str, str], *, where: str, warn: Callable[[str], None]
-) -> str:
+def _value(binding: Binding, expander: Expander, *, where: str, warn: Callable[[str], None]) -> str:
     written, value = binding.original.string, binding.value or ""
     quote = written.partition("=")[2].lstrip()[:1]
     if quote == "'":  # Nothing is expanded, but the parser would make one backslash of two.
@@ -82,7 +81,7 @@ def _value(
         value = _parsed(escaped)
     unset = f"{where} refers to an unset variable, which is left empty; {_LITERAL}"
     try:
-        return expand(value, known=known, on_unset=lambda: warn(unset))
+        return expander.expand(value, on_unset=lambda: warn(unset))
     except ValueError as why:
         raise UserError(f"{where} {why}", hint=_LITERAL) from None
 

@@ -9,7 +9,7 @@ import re
 from collections.abc import Callable, Mapping
 from typing import Final
 
-from titan.limits import ENV_FILE_NESTING_MAX
+from titan.limits import ENV_FILE_NESTING_MAX, JOB_SPEC_BYTES_MAX
 
 _NAME: Final = "[A-Za-z_][A-Za-z0-9_]*"
 _DOLLAR: Final = re.compile(rf"\$(?:(\$)|({_NAME})|\{{)")
@@ -17,36 +17,47 @@ _BRACED: Final = re.compile(rf"({_NAME})(?:(:?)([-+?])(.*))?", re.DOTALL)
 _BRACE: Final = re.compile("[{}]")
 
 
-def expand(text: str, *, known: Mapping[str, str], on_unset: Callable[[], None]) -> str:
-    """Raises `ValueError` for invalid syntax, and for a required variable that is missing."""
+class Expander:
+    """Expands the values of one file. Their variables together may insert as much as a job can have."""
 
-    def value_of(inside: str) -> str:
+    def __init__(self, known: Mapping[str, str]) -> None:
+        self._known = known
+        self._inserted_chars = 0
+
+    def expand(self, text: str, *, on_unset: Callable[[], None]) -> str:
+        """Raises `ValueError` for invalid syntax, a missing required variable, and too much text."""
+        pieces, at = [], 0
+        while found := _DOLLAR.search(text, at):
+            pieces.append(text[at : found.start()])
+            at = found.end()
+            if found[1] or found[2]:
+                pieces.append(found[1] or self._value_of(found[2], on_unset=on_unset))
+            else:
+                end = _closing_brace(text, start=at)
+                pieces.append(self._value_of(text[at:end], on_unset=on_unset))
+                at = end + 1
+        return "".join(pieces) + text[at:]
+
+    def _value_of(self, inside: str, *, on_unset: Callable[[], None]) -> str:
         if not (parts := _BRACED.fullmatch(inside)):
             raise ValueError("has an invalid ${…}")
         name, colon, operator, word = parts.groups()
-        is_set = bool(known.get(name)) if colon else name in known
+        is_set = bool(self._known.get(name)) if colon else name in self._known
         if operator == "+":
-            return expand(word, known=known, on_unset=on_unset) if is_set else ""
+            return self.expand(word, on_unset=on_unset) if is_set else ""
         if is_set:
-            return known[name]
+            self._inserted_chars += len(self._known[name])
+            if self._inserted_chars > JOB_SPEC_BYTES_MAX:
+                raise ValueError(
+                    f"makes the file grow by more than {JOB_SPEC_BYTES_MAX} characters"
+                )
+            return self._known[name]
         if operator == "?":
             raise ValueError(f"requires the variable {name}")
         if operator == "-":
-            return expand(word, known=known, on_unset=on_unset)
+            return self.expand(word, on_unset=on_unset)
         on_unset()
         return ""
-
-    pieces, at = [], 0
-    while found := _DOLLAR.search(text, at):
-        pieces.append(text[at : found.start()])
-        at = found.end()
-        if found[1] or found[2]:
-            pieces.append(found[1] or value_of(found[2]))
-        else:
-            end = _closing_brace(text, start=at)
-            pieces.append(value_of(text[at:end]))
-            at = end + 1
-    return "".join(pieces) + text[at:]
 
 
 def _closing_brace(text: str, *, start: int) -> int:
