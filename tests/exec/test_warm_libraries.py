@@ -292,6 +292,9 @@ async def test_the_end_of_a_run_spares_a_process_that_can_serve_others(master, s
         ({"job.py": "import titan\nx()\nfrom gevent import monkey"}, ""),
         ({"job.py": "import a\ndef ("}, ""),
         ({"job.py": "import a\nlazy import b\nlazy from c import d\nimport e"}, "a"),
+        ({"job.py": "import a\n__lazy_modules__ = ['b']\nimport b"}, "a"),
+        ({"job.py": "import a, own, c", "own.py": "__lazy_modules__ = {'b'}\nfrom b import d"}, "a"),
+        ({"job.py": "from own import __lazy_modules__\nimport b", "own.py": "import a"}, "a"),
     ],
 )  # fmt: skip
 def test_only_imports_that_nothing_precedes_are_leading(tmp_path, files, expected):

@@ -127,8 +127,8 @@ class LeadingImports:
         bound = self._bound[name] = set()
         for statement in self._parse(file).body:
             match statement:
-                case _ if getattr(statement, "is_lazy", False):  # The job may never import it.
-                    raise _End
+                case _ if getattr(statement, "is_lazy", False) or "__lazy_modules__" in bound:
+                    raise _End  # The job may never import it.
                 case ast.Import(names=aliases):
                     for one in aliases:
                         self._import(one.name, ())
