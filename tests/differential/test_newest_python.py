@@ -10,7 +10,6 @@ LAZY = """
 lazy import email.mime.text
 lazy import email.utils
 lazy import statistics
-lazy import nobody_has_this
 lazy from fractions import Fraction
 lazy from factors import triple
 
@@ -21,16 +20,40 @@ def facts():
     text = email.mime.text.MIMEText("a").get_content_type()
     return [statistics.mean([1, 3]), str(Third.value), text, email.utils.quote('"'), triple(2)]
 
+found = [facts.submit().result(), facts()]
+print(json.dumps(found))
+"""
+ONLY_THERE = """
+import sys
+from titan.integrations.futures import TitanExecutor
+lazy import theirs.one
+lazy import theirs.two
+lazy import theirs as renamed
+lazy import theirs.one as first
+lazy from theirs import two
+lazy from theirs.one import value
+lazy import nobody_has_this
+
+class Reader:
+    def read(self):
+        return renamed.value
+
+def values():
+    sys.path.append(PACKAGES)
+    found = [theirs.value, theirs.one.value, theirs.two.value, first.value, two.value, value]
+    try:
+        nobody_has_this.value
+    except ImportError:
+        return [*found, Reader().read(), "caught"]
+
 @task
 def lacking():
     return nobody_has_this.value
 
-found = [facts.submit().result(), facts()]
-try:
-    lacking.submit()
-except Exception as error:
-    found.append(str(error))
-print(json.dumps(found))
+with TitanExecutor() as pool:
+    found = [pool.submit(values).result()]
+found += [task(values).submit().result(), task(cache="1h")(values).submit().result()]
+print(json.dumps([*found, lacking.submit().exception().name, "theirs" in sys.modules]))
 """
 SENTINELS = """
 import dataclasses
@@ -91,9 +114,18 @@ async def run(cluster, folder, program):
 
 
 async def test_lazy_imports_of_a_script_travel(shared, tmp_path):
-    there, here, refusal = await run(shared, tmp_path, LAZY)
+    there, here = await run(shared, tmp_path, LAZY)
     assert there == here == [2, "1/3", "text/plain", '\\"', 6]
-    assert "No module named 'nobody_has_this'" in refusal
+
+
+async def test_a_lazy_import_of_what_only_workers_have_happens_there(shared, tmp_path):
+    (package := tmp_path / "site-packages" / "theirs").mkdir(parents=True)
+    for name in ("__init__", "one", "two"):
+        (package / f"{name}.py").write_text(f"value = {name!r}")
+    (folder := tmp_path / "project").mkdir()
+    found = await run(shared, folder, f"PACKAGES = {str(package.parent)!r}\n{ONLY_THERE}")
+    values = ["__init__", "one", "two", "one", "two", "one", "__init__", "caught"]
+    assert found == [values, values, values, "nobody_has_this", False]
 
 
 async def test_sentinels_keep_their_identity(shared, tmp_path):

@@ -364,7 +364,7 @@ def _code_pickler() -> type[_Pickler]:
             elif type(value) is types.FunctionType:
                 self.contents.sources.append(value.__globals__.get("__file__"))
             elif type(value) is lazy_imports.PLACEHOLDER:
-                value.resolve()  # raises what has kept it from being imported
+                return lazy_imports.reduced(value)
             elif issubclass(type(value), type):
                 class_ids.id_of(value)
             reduced = by_name(value) or of_dispatcher(value) or type_parameters.reduced(value)

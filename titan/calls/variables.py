@@ -72,9 +72,7 @@ def variables_of(function: Callable[..., Any]) -> dict[str, Any]:
 
     if not isinstance(function, types.FunctionType):
         return {}
-    names, known = names_in(function.__code__), function.__globals__
-    lazy_imports.resolve(known, names=names)
-    found = {name: known[name] for name in names if name in known}
+    found = lazy_imports.resolve(function.__globals__, names=names_in(function.__code__))
     for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
         with contextlib.suppress(ValueError):  # not assigned yet
             found[name] = cell.cell_contents

@@ -16,6 +16,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, MappingView, Set
 from typing import Any, Final
 
+from titan.calls import lazy_imports
 from titan.calls.data_classes import fields_of
 from titan.calls.reductions import of_path
 from titan.calls.variables import variables_of
@@ -155,6 +156,8 @@ def parts_of(value: Any) -> Iterable[Any] | None:
         return [bytes(value)]
     if kind is types.ModuleType:
         return [value.__name__]
+    if kind is lazy_imports.PLACEHOLDER:
+        return [lazy_imports.statement_of(value)]
     if kind is types.CodeType:
         return [value.co_code, value.co_consts, value.co_names]
     if isinstance(value, type) or is_importable(value):
