@@ -90,11 +90,11 @@ EXPECTED = {
     "nested": ["charge ship", None],
     "batch": ["charge ship", None],
     "alert": ["charge alert ship", None],
-    "refund": ["charge refund", REFUSED],
+    "refund": ["charge refund", "AssertionError()"],
     "own_error": ["charge ship refund", REFUSED],
     "late": ["charge", REFUSED],
     "differs": ["charge", REFUSED],
-    "in_step": ["charge", REFUSED],
+    "in_step": ["charge ship", None],
 }
 
 

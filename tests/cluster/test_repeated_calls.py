@@ -69,6 +69,8 @@ def behind(way: str):
     failing = count.submit("repeated", fails=way == "call")
     if way == "direct":
         write("")
+    if way == "file":
+        step("undeclared", Path("draft").write_text, "The replay lacks this file.")
     if way == "step":
         step("finished", lambda: count.submit("behind").result())
         step("unfinished", lambda: (count.submit("behind").result(), fails_once.__wrapped__("")))
@@ -592,7 +594,7 @@ async def start(shared, monkeypatch, tmp_path):
 
 
 async def test_a_replay_repeats_no_completed_call_whatever_precedes_it(start):
-    assert await start("behind", "call", "direct", "step") == [1, 1, 2]
+    assert await start("behind", "call", "direct", "file", "step") == [1, 1, 1, 2]
 
 
 @pytest.mark.usefixtures("start")

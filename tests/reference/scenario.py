@@ -31,6 +31,7 @@ from titan.api.services import SetServiceHealth, StopService
 from titan.api.submission import addition
 from titan.api.waits import LendSlot, RecallSlot, ReturnSlot, SuspendAttempt, Wait
 from titan.api.workers import ConfirmExits
+from titan.fsm.graph import marks
 from titan.fsm.graph.subrun_links import subrun_of
 from titan.fsm.kernel.outcomes import Applied
 from titan.fsm.results.callers import attempt_of
@@ -241,7 +242,8 @@ class Scenario:
             self.counts[f"repair: {action}"] += 1
             done = Repaired(*outcome.value)
             again = {name for name, at in ended.items() if self.run.jobs[name].ended_ms != at}
-            unnamed = again - {*done.jobs, *done.following, *self.run.foreach}
+            lasting = marks.skipped(self.run)  # They may wait for their parents, but never start.
+            unnamed = again - {*done.jobs, *done.following, *self.run.foreach, *lasting}
             assert all(self.run.jobs[name].state == "SKIPPED" for name in unnamed), (done, unnamed)
 
     def deploy_fix(self, job):

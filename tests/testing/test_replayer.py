@@ -52,7 +52,7 @@ CHILD = (
             "command: python order.py",
             [('effect, "charge"', 'effect, "more"'), ("  main()", f"  {CHILD}")],
         ),
-        ("function: 'order.py:main'", [('"charge", effect', '"charge", print')]),
+        ("function: 'order.py:main'", [('"charge", effect', '"bill", effect')]),
     ],
     ids=["script", "function"],
 )
@@ -97,7 +97,7 @@ from titan.sdk.task import history
 from titan.sdk.task.step_effects import Effects
 from titan.spec.model import JobSpec
 
-history.CURRENT_ENTRY = "unchecked"
+history.CURRENT_ENTRY = history.PLAIN_KEYS = "unchecked"
 me = current()
 step("first", bool)
 if sys.argv[1] == "effects":

@@ -429,7 +429,8 @@ class Pipeline:
         from titan.sdk.task.folder import changes_key
 
         kept = self.moments()
-        if len(self._specs) == (kept[-1].end if kept else 0):  # once: a map adds many calls
+        is_first = len(self._specs) == (kept[-1].end if kept else 0)  # A map adds many calls.
+        if is_first and not self._is_detached:
             self._files = changes_key()
         name, order, data = task.job_name, current_order(), self._data_of(task, spec, pickled)
         is_retry = attempt_variables().get("TITAN_ATTEMPT_NUMBER", "1") != "1"
@@ -466,8 +467,10 @@ class Pipeline:
         )
 
     def data_of(self, node: Node[Any]) -> CallData:
-        """Returns what a replay of the task that has made this graph finds the call by."""
-        return self._data[node.id]
+        """Returns what a task's replay finds the call by. A graph from outside the task has only names."""
+        from titan.sdk.task.children import CallData
+
+        return self._data.get(node.id) or CallData(node.id, "")
 
     def submit(
         self,

@@ -61,7 +61,7 @@ class CallEntries:
 
         `prefix` precedes the keys of such calls, and `due` is the next entry of the main line.
         """
-        name, _, tail = base.rpartition(".")
+        name, dot, tail = base.rpartition(".")
         if prefix + tail not in self._unclaimed:
             similar = self._first_with(data.digest)
             equal = self._first_with(*data) or (similar if similar == due else "")
@@ -74,7 +74,7 @@ class CallEntries:
         if prefix + tail in self._unclaimed:
             self._unclaimed.remove(prefix + tail)
             self._claimed.add(prefix + tail)
-        return f"{name}.{tail}"
+        return name + dot + tail
 
     def _first_with(self, *digests: str) -> str:
         keys = self._by_data.get(digests, deque())

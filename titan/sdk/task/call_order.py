@@ -19,7 +19,7 @@ import itertools
 import os
 import sys
 import threading
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable, Coroutine, Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar
@@ -52,6 +52,7 @@ if TYPE_CHECKING:
     from titan.sdk.task.stored_keys import StoredKeys
 
 R = TypeVar("R")
+_FAILURES_MAX: Final = 8  # They only decide which command is recommended.
 _REFUSALS: Final = (
     "step_not_replayable",
     "replay_diverged",
@@ -90,8 +91,9 @@ class CallOrder:
         self._has_read_failure = self._is_failure_unsent = False
         self._has_new_failure = False  # since the last effect
         self._has_calls = False  # whose steps would make it replay
-        self._failures: list[BaseException] = []  # of calls, which the task has read
-        self._kept_failures = 0  # how many of those an effect has followed
+        # The latest errors of calls that the task has read, and those that an effect has followed.
+        self._failures: deque[BaseException] = deque(maxlen=_FAILURES_MAX)
+        self._kept_failures: deque[BaseException] = deque(maxlen=_FAILURES_MAX)
 
     def follows_failure(self, *, is_harmless: bool) -> bool:
         """Tell whether an effect that begins now makes a replay meet the failures of calls again."""
@@ -99,7 +101,9 @@ class CallOrder:
             return False
         with self._lock:
             self._is_failure_unsent |= self._has_new_failure
-            self._has_new_failure, self._kept_failures = False, len(self._failures)
+            self._has_new_failure = False
+            while self._failures:
+                self._kept_failures.append(self._failures.popleft())
         return True
 
     def note_failure(self, error: BaseException) -> None:
@@ -133,7 +137,7 @@ class CallOrder:
         if self.history.is_woken or self.history.is_unproven or not self.history.has_effects:
             return  # The history stays as the earlier attempts have left it.
         causes = error_chain(error, with_context=False)
-        kept = set(map(id, self._failures[: self._kept_failures]))
+        kept = set(map(id, self._kept_failures.copy()))
         self.history.note_unhandled(causes, is_kept=not kept.isdisjoint(map(id, causes)))
         if self.history.must_flush:
             _blocking(self.history.flush)
@@ -260,9 +264,8 @@ class CallOrder:
             self.check_order()
             if base.endswith("-2") and has_checkpoint():
                 hint = "pass what tells them apart as an argument"
-                note_if_refusal(
-                    error := Conflict(f"the task {SKIPS_CALLS}", hint=hint, reason="step_needs_key")
-                )
+                error = Conflict(f"the task {SKIPS_CALLS}", hint=hint, reason="step_needs_key")
+                note_if_refusal(error)
                 raise error
         return self.history.claim_call(base, data, is_detached=is_detached)
 

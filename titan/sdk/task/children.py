@@ -36,7 +36,7 @@ _encoder = msgspec.msgpack.Encoder(order="sorted")
 
 
 class CallData(NamedTuple):
-    """Stands for a call without its code. `rest` stands for that code and for objects without `==`."""
+    """Stands for a call without its code. `rest` stands for that, its files, and objects without `==`."""
 
     digest: str
     rest: str
@@ -68,9 +68,9 @@ def data_of(
         else _data_of(value)
         for value in arguments
     ]
-    head = name.encode(), _encoder.encode(options), files, _scope()
+    head = name.encode(), _encoder.encode(options), _scope()
     found = digest(*head, *(content for content, _ in parts))
-    rest = digest(UnorderedWalk().content(code), *(left_out for _, left_out in parts))
+    rest = digest(UnorderedWalk().content(code), files, *(left_out for _, left_out in parts))
     return CallData(found.hex(), rest.hex()[:_REST_CHARS])
 
 

@@ -73,7 +73,7 @@ from titan.sdk.task.step_effects import Effects, unreplayable
 from titan.sdk.task.step_keys import NO_KEY, Keyed, all_arguments, unwrapped
 from titan.sdk.task.step_previews import preview_of_call, preview_of_messages, preview_of_value
 from titan.sdk.task.step_streams import RecordedStream
-from titan.sdk.task.stored_keys import KEYED
+from titan.sdk.task.stored_keys import KEYED, AgentInputs
 from titan.sdk.task.turns import INSIDE, Turn, is_main_coroutine
 from titan.sdk.task.unseen_failures import finish_step
 from titan.spec.call_marks import SECRET_COUNT_VARIABLE
@@ -314,11 +314,11 @@ class Steps:
         key = work.key if isinstance(work, Keyed) else NO_KEY
         given = to_labels()((name, *call) if key is NO_KEY else (name, (), {KEYED: key}))
         above, part = "" if around is None else around.key, part_here()
-        same = DataWalk().content((above, part, given)).hex()[:_KEY_CHARS]
+        same = (walk := DataWalk()).content((above, part, given)).hex()[:_KEY_CHARS]
         function, order = name_of(unwrapped(work)), current_order()
         equals = self._equal_steps if order is None else order.equal_steps
         try:
-            if function == WAIT_WORK or (isinstance(work, Keyed) and work.is_interchangeable):
+            if function == WAIT_WORK or _is_interchangeable(work, is_data=not walk.left_out):
                 number = equals.count(same)
             else:
                 number = equals.count_in_order(same, name=name)
@@ -580,6 +580,13 @@ class Steps:
         if isinstance(found, WithFiles):
             return moved(_decoded(found.result, doing)), found
         return moved(found), None
+
+
+def _is_interchangeable(work: object, *, is_data: bool) -> bool:
+    """An agent run has no code of its own, so it equals another if its inputs are equal data."""
+    if not isinstance(work, Keyed):
+        return False
+    return work.is_interchangeable or (isinstance(work.key, AgentInputs) and is_data)
 
 
 def _pass_files_up(doing: Doing, paths: Iterable[str]) -> None:
