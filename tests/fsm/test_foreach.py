@@ -268,14 +268,28 @@ def test_a_run_has_only_so_many_jobs(
     assert "5 jobs with its instances" in machine.view(run, "each").reason
 
 
-def test_outputs_that_are_too_large_together_are_left_out(machine: MachineDriver) -> None:
-    run = split(machine, [1, 2])
+def test_outputs_that_are_too_large_together_are_read_from_the_instances(
+    machine: MachineDriver,
+) -> None:
+    run = split(machine, [1, 2], job("sum", "each", when="len(outputs.each[1]) == 40000"))
     for name in ("each.0", "each.1"):
         machine.run_job(run, name, output=json.dumps("y" * 40_000).encode())
     machine.wait(0)
+    machine.wait(0)
     view = machine.view(run, "each")
     assert (view.state, machine.job(run, "each").output) == ("COMPLETED", b"")
-    assert view.reason.startswith("has no output: the outputs of its instances exceed")
+    machine.run_job(run, "sum")
+
+
+def test_an_expression_refuses_more_collected_outputs_than_it_may_read(
+    machine: MachineDriver,
+) -> None:
+    run = split(machine, list(range(20)), job("sum", "each", when="outputs.each != None"))
+    for place in range(20):
+        machine.run_job(run, f"each.{place}", output=b"y" * 60_000)
+    machine.wait(0)
+    machine.wait(0)
+    assert machine.view(run, "sum").reason == "when: reads more than 1048576 bytes of outputs"
 
 
 REFUSED = [

@@ -9,7 +9,7 @@ import msgspec
 from titan.api.base import Command
 from titan.api.rules import LEADER_ONLY
 from titan.ids import Digest
-from titan.spec.versions import Since8, Since9, Since10
+from titan.spec.versions import Since8, Since9, Since10, Since13
 
 
 class ScanRequest(msgspec.Struct, frozen=True, array_like=True):
@@ -24,6 +24,7 @@ class ScanRequest(msgspec.Struct, frozen=True, array_like=True):
     # Instead: compare what `patterns` select with the artifacts of this cache entry, by key and end time.
     result: Since9[tuple[str, int] | None] = None
     ignores_tools: Since10[bool] = False  # a word of `code` such as `make` adds no further files
+    is_output: Since13[bool] = False  # instead: `bundle` is the large output that a `foreach` reads
 
 
 class BundleScan(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -36,6 +37,7 @@ class BundleScan(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     # editions 1 and 2, and their defaults cost at most a cache miss.
     reads_scheduled_time: bool = True  # or the date or interval of its run
     # The answer to `glob`: paths, separated by NUL and compressed by zlib, or why they are no list.
+    # For `is_output`, it is that output, compressed.
     paths: Since8[bytes] = b""
     problem: Since8[str] = ""
     ignores_position: Since8[bool] = False  # no file may read the index of a foreach instance

@@ -171,6 +171,7 @@ class ResultView(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     finding: tuple[str, ...] = ()  # of its last attempt: see `titan/wire/attempt_details.py`
     has_log: bool = False  # one of its attempts has printed something
     has_future: bool = False  # It is `transient`, but `StoreResult` makes it readable.
+    instances: int = 0  # of a fan-out, if the reader has to collect their outputs as its own
 
 
 def newest_attempt(job: JobView) -> AttemptId:

@@ -99,6 +99,12 @@ def collected_json(output: bytes, *, job: str, version: int, rules: int) -> byte
     return output_json(output, version=rules)
 
 
+def item_json(output: bytes, *, job: str) -> bytes:
+    """An instance's output in a list that is too large for the state, and which its reader collects."""
+    version = Since.LARGE_FAN_OUTS
+    return collected_json(output, job=job, version=version, rules=version) if output else b"null"
+
+
 def opaque_parts(output: bytes, value: Any) -> Iterator[tuple[tuple[str, ...], str]]:
     """The keys to each result in the output's value that has no JSON value, and the job that made it."""
     if is_encoded(output) or OPAQUE.encode() in output:

@@ -250,6 +250,8 @@ class Results:
         return f"{view.reason}; first {job.id} was {job.state}: {job.reason}"
 
     async def content(self, run: str, view: ResultView) -> bytes | bytearray:
+        if view.instances:
+            return await self._collected(run, view)
         if view.has_future:
             view = await self._stored(run, view)
         if view.blob is None:
@@ -257,6 +259,17 @@ class Results:
         if view.transient:
             raise unreadable(view.id)
         return await self.cluster.fetch_value(view.blob)
+
+    async def _collected(self, run: str, view: ResultView) -> bytes:
+        """Return a fan-out's output from its instances. A transient one stays a reference."""
+        from titan.calls.plain_outputs import item_json
+
+        names = [f"{view.id}.{place}" for place in range(view.instances)]
+        parts = []
+        for one in await self.cluster.result_views(run, names):
+            data = one.output if one.transient else bytes(await self.content(run, one))
+            parts.append(item_json(data, job=one.id))
+        return b"[" + b",".join(parts) + b"]"
 
     async def _stored(self, run: str, view: ResultView) -> ResultView:
         """Have a future's transient result stored, and wait for that. A lost one is recomputed."""

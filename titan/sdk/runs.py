@@ -221,6 +221,11 @@ class RunsApi(LogsApi, ArtifactsApi):
         query = GetOutput(job=str(job_id), run="" if run is None else str(run))
         data = await self._read(query, bytes | None)  # type: ignore[arg-type]
         digest = blob_of(data or b"")
+        if data is None or (not digest and b'{"$blob":' in data):  # It may be a large fan-out.
+            view = await self.get_job(query.job, query.run or None)
+            (result,) = await self._cluster.result_page(view.run, [view.id], stale=False)
+            if result.instances:
+                return plain_value(bytes(await self._results.content(view.run, result)))
         if digest:
             try:
                 data = await self._fetched(digest)

@@ -256,6 +256,7 @@ class Since:
     ONE_REPLAY_RULE: Final = 13  # a task that has replayed does so in every later attempt
     KEPT_PROGRESS: Final = 13  # checkpoints and unread signals last as long as steps do
     LASTING_SKIPS: Final = 13  # a job that was skipped or removed stays so until it is named
+    LARGE_FAN_OUTS: Final = 13  # expressions read a fan-out's list and results above 64 KiB
 
 
 # The cluster versions that changed what a declaration means, such as the quoting of expressions.

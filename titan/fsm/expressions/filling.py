@@ -8,14 +8,18 @@ worker is given it; and for people. Nothing here changes the state.
 from __future__ import annotations
 
 import shlex
+from collections.abc import Mapping
 from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Any
+
+from msgspec.structs import replace
 
 from titan.api.states import JobState
 from titan.calls.plain_outputs import (
     expression_value,
     is_encoded,
+    item_json,
     opaque_parts,
     pickled_truth,
     why_no_json,
@@ -55,14 +59,22 @@ def data_for(
     *,
     budget: Budget | None = None,
     is_condition: bool = False,
+    blobs: Mapping[str, bytes] = {},
 ) -> dict[str, Any]:
-    """Collect only the data that the expression reads, charging `budget`. Raises `ExpressionError`."""
+    """Collect only the data that the expression reads, charging `budget`. Raises `ExpressionError`.
+
+    `blobs`: the large outputs that the leader has read, by job.
+    """
     asked = {name: source_of(run, spec, JobId(name)) for name in expression.outputs}
-    for job in asked.values():
-        if large_output(state, run, job) is not None:
+    for name, job in asked.items():
+        if name in blobs:
+            asked[name] = replace(job, output=blobs[name])
+        elif large_output(state, run, job) is not None:
             raise ExpressionError(
                 msg("the output of '{}' is too large to use in an expression", job.id)
             )
+        if state.version >= Since.LARGE_FAN_OUTS and uncollected(run, job):
+            asked[name] = replace(job, output=_collected(run, job, budget))
     size = sum(len(job.output) for job in asked.values())
     if budget is not None:
         budget.read_bytes += size
@@ -115,6 +127,24 @@ def data_for(
     if "job" in expression.names:
         names["job"] = _about_job(run, run.jobs[spec.id], spec)
     return names
+
+
+def uncollected(run: Run, job: Job) -> int:
+    """Return the number of instances of a fan-out whose outputs are too large together for its own."""
+    is_joined = job.id in run.foreach and job.state is JobState.COMPLETED
+    is_large = is_joined and not job.output and job.id not in run.marks
+    return run.foreach[job.id].listed if is_large else 0
+
+
+def _collected(run: Run, job: Job, budget: Budget | None) -> bytes:
+    """Return a fan-out's output from its instances. Raises `ExpressionError`."""
+    jobs = read_only(run.jobs)
+    items = [jobs[instance_id(job.id, place)] for place in range(uncollected(run, job))]
+    if budget is not None:
+        budget.left -= len(items)
+    if sum(len(one.output) for one in items) > EXPRESSION_DATA_BYTES_MAX:
+        raise ExpressionError(msg("reads more than {} bytes of outputs", EXPRESSION_DATA_BYTES_MAX))
+    return b"[" + b",".join(item_json(one.output, job=one.id) for one in items) + b"]"
 
 
 def _is_result(state: State, job: Job) -> bool:

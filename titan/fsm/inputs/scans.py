@@ -2,6 +2,7 @@
 
 The state machine cannot read a bundle. For `cache.files`, and to learn whether a scheduled job reads its
 scheduled time, it blocks the job until the leader has (`titan/master/duties/bundle_scans.py`).
+It gets a large output that a `foreach` reads in the same way.
 
 Only editions 1 and 2 search code for its use of the date, the index or the parameters. Those rules are
 frozen, because old logs replay with them. From edition 3 on, `JobSpec.cache_ignores` decides.
@@ -19,6 +20,7 @@ import msgspec
 from titan.api.cache import BundleScan, RecordScan, ScanRequest
 from titan.api.states import JobState
 from titan.fsm.expressions.filling import data_for
+from titan.fsm.files.artifacts import large_output
 from titan.fsm.inputs import results, sources
 from titan.fsm.inputs.code import bundle_of
 from titan.fsm.kernel import timers
@@ -30,8 +32,10 @@ from titan.fsm.state.inputs import BLOCKED_MS, PendingScan
 from titan.fsm.state.model import Job, Run, State, declared_parents, inputs_of
 from titan.fsm.state.records import instance_id
 from titan.fsm.state.watched import read_only
+from titan.ids import JobId
 from titan.limits import (
     CACHE_PATTERNS_BYTES_MAX,
+    EXPRESSION_DATA_BYTES_MAX,
     SCAN_REQUEST_BYTES_MAX,
     SCAN_WAIT_MS,
     SCANS_PENDING_MAX,
@@ -50,13 +54,14 @@ from titan.spec.code_paths import code_paths, named_paths
 from titan.spec.conditions import ITEM_INDEX
 from titan.spec.environments import wanted
 from titan.spec.expressions import Expression
-from titan.spec.model import SCHEDULED_TIME, JobSpec, Scalar
+from titan.spec.model import SCHEDULED_TIME, BlobRef, JobSpec, Scalar
 from titan.spec.operations import ExpressionError
 from titan.spec.portable import quoted
 from titan.spec.unseen_code import may_run_unseen
 from titan.spec.version_gates import Since
 
 _UNKNOWN: Final = BundleScan()
+_SHORTER_ITEMS: Final = "put the data into an artifact, and list only names or numbers"
 # Commands that list the environment, or run code from outside the project.
 _UNSCANNED: Final = re.compile(
     rb"\b(?:printenv|env)[ \t]*(?:[|>;)]|$)"
@@ -120,6 +125,26 @@ def globbed(run: Run, spec: JobSpec, pattern: str) -> list[str]:
     return zlib.decompress(found.paths).decode().split("\0")
 
 
+def large_outputs(state: State, run: Run, expression: Expression) -> dict[str, bytes]:
+    """Return the outputs in blobs that a `foreach` reads. Raises `ExpressionError` and `UnscannedError`."""
+    blobs = {one: large_output(state, run, run.jobs[JobId(one)]) for one in expression.outputs}
+    if sum(blob.size for blob in blobs.values() if blob) > EXPRESSION_DATA_BYTES_MAX:
+        why = f"reads more than {EXPRESSION_DATA_BYTES_MAX} bytes of outputs"
+        raise ExpressionError(f"{why}; {_SHORTER_ITEMS}")
+    return {name: _read(run, blob, job=name) for name, blob in blobs.items() if blob}
+
+
+def _read(run: Run, blob: BlobRef, *, job: str) -> bytes:
+    request = ScanRequest(blob.digest, is_output=True)
+    found = inputs_of(run).globs.get(_key(run, request))
+    if found is None:
+        raise UnscannedError(request)
+    if not found.paths:
+        why = f"{found.problem}; {_SHORTER_ITEMS}" if found.problem else "is on no master"
+        raise ExpressionError(f"the output of '{job}' {why}")
+    return zlib.decompress(found.paths)
+
+
 def fits_result(run: Run, job: Job, spec: JobSpec, result: tuple[str, int]) -> bool:
     """Whether a cached result's artifacts agree with the project where its job did not write. Those files
     are part of the result, although `cache.files` may leave them out. Raises `UnscannedError`."""
@@ -145,7 +170,8 @@ def record_scan(state: State, cmd: RecordScan, at: Stamp) -> Outcome:
     pending = state.scans.pop(cmd.key, None)
     if pending is not None and (run := state.runs.get(pending.run)) is not None:
         inputs = inputs_of(run)
-        (inputs.globs if pending.request.glob else inputs.scans)[cmd.key] = cmd.scan
+        is_list = pending.request.glob or pending.request.is_output
+        (inputs.globs if is_list else inputs.scans)[cmd.key] = cmd.scan
         sources.unblock(turn, run, pending.jobs)
     return turn.done()
 
@@ -369,7 +395,7 @@ def _key(run: Run, request: ScanRequest) -> str:
 
 def _fields(request: ScanRequest) -> tuple[Any, ...]:
     """Without the fields that earlier versions lack, whose logs hold the keys."""
-    fields = msgspec.structs.astuple(request)
-    if request.ignores_tools:
+    fields = msgspec.structs.astuple(request)[: None if request.is_output else -1]
+    if request.ignores_tools or request.is_output:
         return fields
     return fields[: -1 if request.result else -2 if request.glob else -3]

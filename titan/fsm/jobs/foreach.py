@@ -362,6 +362,8 @@ def _outputs(run: Run, job: Job, *, version: int, rules: int) -> tuple[bytes, st
         )
         size += len(parts[-1]) + 1
         if size > OUTPUT_BYTES_MAX:
+            if version >= Since.LARGE_FAN_OUTS:
+                return b"", ""  # Its readers collect it: see `uncollected`.
             return (
                 b"",
                 msg(

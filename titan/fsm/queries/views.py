@@ -98,7 +98,7 @@ from titan.fsm.cluster.definition_plan import plan_changes
 from titan.fsm.cluster.namespaces import list_namespaces
 from titan.fsm.dates import calendars
 from titan.fsm.dates.results import scheduled_runs, why_not_counted
-from titan.fsm.expressions.filling import command_text
+from titan.fsm.expressions.filling import command_text, uncollected
 from titan.fsm.files.artifacts import large_output
 from titan.fsm.files.objects import list_locations
 from titan.fsm.gates.handlers import find_gate
@@ -459,6 +459,7 @@ def _get_results(state: State, query: GetResults) -> list[ResultView]:
                 finding=job.history[-1].finding if job.history else cached.get(job.id, ()),
                 has_future=run.has_transient and held.is_of_future(state, run, job),
                 has_log=any(one.log_bytes for one in job.history),
+                instances=_to_collect(run, job),
             )
         )
         room -= len(job.output) + len(job.output_notes) + len(found[-1].raised) + len(job.reason)
@@ -466,6 +467,12 @@ def _get_results(state: State, query: GetResults) -> list[ResultView]:
         if room <= 0:
             break
     return found
+
+
+def _to_collect(run: Run, job: Job) -> int:
+    """Count a fan-out's instances if its own output lacks theirs, or only refers to some of them."""
+    has_blobs = job.id in run.foreach and b'{"$blob":' in job.output
+    return run.foreach[job.id].listed if has_blobs else uncollected(run, job)
 
 
 def _get_call(state: State, query: GetCall) -> CallView:

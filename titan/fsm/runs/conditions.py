@@ -228,7 +228,7 @@ def value(turn: Turn, run: Run, spec: JobSpec, *, field: str) -> Any:
     """Evaluate the expression in `field`. Raises `ExpressionError`, prefixed with the field's name."""
     expression = parse(getattr(spec, field))
     try:
-        return look_up(turn, run, spec, expression, is_condition=field == "when")
+        return look_up(turn, run, spec, expression, field=field)
     except ExpressionError as why:
         refuse_untaken(run, expression, field=field)
         raise ExpressionError(f"{field}: {why}") from None
@@ -250,14 +250,15 @@ def refuse_untaken(run: Run, expression: Expression, *, field: str) -> None:
             raise NotTaken(source, field=field)
 
 
-def look_up(
-    turn: Turn, run: Run, spec: JobSpec, expression: Expression, *, is_condition: bool = False
-) -> Any:
+def look_up(turn: Turn, run: Run, spec: JobSpec, expression: Expression, *, field: str = "") -> Any:
     """Evaluate an expression of this job. Raises `ExpressionError`."""
     if run.marks:
         _refuse_marked(turn, run, spec, expression)
+    state, is_condition = turn.state, field == "when"
+    is_list = field == "foreach" and state.version >= Since.LARGE_FAN_OUTS
+    blobs = scans.large_outputs(state, run, expression) if is_list else {}
     data = data_for(
-        turn.state, run, spec, expression, budget=turn.at.budget, is_condition=is_condition
+        state, run, spec, expression, budget=turn.at.budget, is_condition=is_condition, blobs=blobs
     )
     if GLOB in expression.names:
         data[GLOB] = partial(scans.globbed, run, spec)

@@ -1,7 +1,7 @@
 """The leader reads bundles for `glob`, `cache.files`, and whether code uses the scheduled time.
 
 Every pending scan gets a result (`titan/fsm/inputs/scans.py`). A bundle that cannot be read gets the safe
-one, in which everything counts, and a glob fails.
+one, in which everything counts, and a glob fails. It also reads the large output that a `foreach` needs.
 """
 
 from __future__ import annotations
@@ -9,6 +9,8 @@ from __future__ import annotations
 import asyncio
 import logging
 import tempfile
+import zlib
+from contextlib import aclosing
 from dataclasses import dataclass, field
 from itertools import islice
 
@@ -18,7 +20,14 @@ from titan.api.cache import BundleScan, RecordScan, ScanRequest
 from titan.files.file_metadata import Listing
 from titan.fsm.inputs.cached_results import result_of
 from titan.ids import Digest
-from titan.limits import SCAN_TIMEOUT_S, SCANNED_BUNDLES_KEPT, SCANS_AT_ONCE, SCANS_PER_BATCH
+from titan.limits import (
+    EXPRESSION_DATA_BYTES_MAX,
+    GLOB_BYTES_MAX,
+    SCAN_TIMEOUT_S,
+    SCANNED_BUNDLES_KEPT,
+    SCANS_AT_ONCE,
+    SCANS_PER_BATCH,
+)
 from titan.master.blobs.bundles import write_archive
 from titan.master.blobs.keeper import BlobKeeper
 from titan.master.blobs.scanning import BundleIndex
@@ -52,23 +61,28 @@ class BundleScanner(LeaderService):
         requests = dict(islice(wanted, SCANS_PER_BATCH))
         try:
             async with asyncio.timeout(SCAN_TIMEOUT_S):
-                index = await self._index(bundle)
-                results = {
-                    key: await self._artifacts_of(*one.result)
-                    for key, one in requests.items()
-                    if one.result
-                }
-                scans = await in_thread(
-                    lambda: [
-                        _scan(index, key, one, results.get(key)) for key, one in requests.items()
-                    ],
-                    name="bundle scan",
-                )
+                scans = await self._scans(bundle, requests)
         except Exception as error:  # the archive is a user's, and each decoder fails differently
             log.warning("cannot scan bundle %s, so all of it counts: %r", bundle, error)
             scans = [BundleScan()] * len(requests)
         answers = zip(requests, scans, strict=True)
         await asyncio.gather(*(self.commit(RecordScan(key=key, scan=one)) for key, one in answers))
+
+    async def _scans(self, bundle: Digest, requests: dict[str, ScanRequest]) -> list[BundleScan]:
+        if all(one.is_output for one in requests.values()):
+            async with aclosing(self.blobs.stream(bundle, 0, EXPRESSION_DATA_BYTES_MAX)) as pieces:
+                output = b"".join([piece async for piece in pieces])
+            return [await in_thread(lambda: _packed(output), name="output scan")] * len(requests)
+        index = await self._index(bundle)
+        results = {
+            key: await self._artifacts_of(*one.result)
+            for key, one in requests.items()
+            if one.result
+        }
+        return await in_thread(
+            lambda: [_scan(index, key, one, results.get(key)) for key, one in requests.items()],
+            name="bundle scan",
+        )
 
     async def _artifacts_of(self, key: str, ended_ms: int) -> Listing | None:
         """List the artifacts of a cache entry, or return None if the cache no longer has it."""
@@ -86,6 +100,13 @@ class BundleScanner(LeaderService):
         if len(self._indexes) > SCANNED_BUNDLES_KEPT:
             del self._indexes[next(iter(self._indexes))]
         return index
+
+
+def _packed(output: bytes) -> BundleScan:
+    packed = zlib.compress(output)
+    if len(packed) > GLOB_BYTES_MAX:
+        return BundleScan(problem=f"exceeds {GLOB_BYTES_MAX} bytes when it is compressed")
+    return BundleScan(paths=packed)
 
 
 def _scan(index: BundleIndex, key: str, request: ScanRequest, result: Listing | None) -> BundleScan:

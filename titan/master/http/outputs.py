@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import json
 import re
+from collections.abc import AsyncIterator
 from itertools import islice
 from typing import Annotated, Final
 from urllib.parse import quote
@@ -20,9 +21,9 @@ from titan.api.jobs import GetOutput, GetResults, ResultView
 from titan.api.rules import Can
 from titan.api.transient import unreadable
 from titan.calls.notes import plain_warning
-from titan.calls.plain_outputs import NoJson, is_encoded, plain_of
+from titan.calls.plain_outputs import NoJson, is_encoded, item_json, plain_of
 from titan.errors import NotFound, UserError
-from titan.ids import Digest
+from titan.ids import Digest, JobId
 from titan.limits import LIST_PAGE_MAX, OUTPUT_SHOWN_BYTES_MAX, SOURCE_BYTES_MAX
 from titan.master.http import submitting
 from titan.master.http.api import Api
@@ -83,8 +84,10 @@ async def get_output(api: Api, call: Call) -> OutputView:
         data = await submitting.load(api, manifest.output, bytes_max=length, length=length)
         size = manifest.output_size
     else:
-        data = _small_output(api, call)
-        size = len(data)
+        data, size = b"", 0
+        async for piece in _inline_output(api, call):
+            data += piece[: OUTPUT_SHOWN_BYTES_MAX - len(data)]
+            size += len(piece)
     view = await asyncio.to_thread(shown, data, size=size)
     return msgspec.structs.replace(view, warning=await _warning(api, call))
 
@@ -131,7 +134,8 @@ async def download_output(api: Api, call: Call) -> web.StreamResponse:
         _refuse_transient(api, call, manifest)
         return await _sent(api, call, GetBlob(digest=manifest.output), headers=headers)
     response = Sending(api, call.request, headers)
-    await response.send(_small_output(api, call))
+    async for piece in _inline_output(api, call):
+        await response.send(piece)
     return await response.close()
 
 
@@ -203,10 +207,24 @@ def _refuse_transient(api: Api, call: Call, manifest: Manifest) -> None:
         raise unreadable(api.job_named(call.path)[1])
 
 
-def _small_output(api: Api, call: Call) -> bytes:
+async def _inline_output(api: Api, call: Call) -> AsyncIterator[bytes]:
+    """Yield an output that is no blob. A large fan-out has that of its instances, a page at a time."""
     run, job = api.job_named(call.path)
     found: bytes | None = api.read(GetOutput(run=run, job=job))
-    return found or b""
+    views: list[ResultView] = api.read(GetResults(run=run, jobs=(job,)))
+    if found or not views[0].instances:
+        yield found or b""
+        return
+    names, start = [JobId(f"{job}.{place}") for place in range(views[0].instances)], b"["
+    while names:
+        views = api.read(GetResults(run=run, jobs=tuple(names[:LIST_PAGE_MAX])))
+        yield start + await asyncio.to_thread(_items, views)
+        names, start = names[len(views) :], b","
+    yield b"]"
+
+
+def _items(views: list[ResultView]) -> bytes:
+    return b",".join(item_json(one.output, job=one.id) for one in views)
 
 
 async def entries_of(api: Api, manifest: Manifest) -> tuple[FileEntry, ...]:
