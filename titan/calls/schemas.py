@@ -13,9 +13,9 @@ from msgspec.structs import replace
 
 from titan.calls.model_json import Declared
 from titan.calls.parameters import hints_of
-from titan.calls.signature import formats_of, json_parameters, nullable_of
+from titan.calls.signature import formats_of, inputs_of, json_parameters, nullable_of
 from titan.limits import SIGNATURE_BYTES_MAX
-from titan.spec.task_signature import REF, Schema, TaskSignature
+from titan.spec.task_signature import REF, Schema, TaskSignature, default_digest
 
 _MODEL_REF: Final = REF.format(name="{model}")
 _OUTPUT: Final = "-Output"  # ends the names of a result's classes if an argument's differ from them
@@ -31,6 +31,11 @@ def signature_of(function: Callable[..., Any]) -> bytes:
         structured={name: {} for name in hints},
         formats=formats_of(function),
         nullable=nullable_of(function),
+        defaults={
+            name: default_digest(one.default)
+            for name, one in inputs_of(function).items()
+            if one.default is not None
+        },
     )
     for returned in (result, Any):
         try:

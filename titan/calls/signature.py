@@ -112,6 +112,7 @@ def arguments_of(
         value: Any = read
         if read is None:
             value = None if one.written.default is _EMPTY or name in nulls else one.written.default
+            value = copy.deepcopy(value) if one.parse else value  # The call may change a list.
         elif one.parse is not None:
             try:
                 value = (

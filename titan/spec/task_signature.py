@@ -7,6 +7,7 @@ or replace a default with null, go into a blob together, which is the last of th
 from __future__ import annotations
 
 import binascii
+import hashlib
 from collections.abc import Callable
 from datetime import datetime
 from decimal import Decimal
@@ -17,7 +18,7 @@ from uuid import UUID
 import msgspec
 from msgspec.structs import replace
 
-from titan.spec.model import BlobRef, JobSpec
+from titan.spec.model import BlobRef, JobSpec, Scalar
 
 REF: Final = "#/components/schemas/{name}"
 Schema = dict[str, Any]
@@ -40,6 +41,16 @@ class TaskSignature(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     nullable: tuple[str, ...] = ()
     # Structured ones that take nothing but what their schema allows, and whether they convert scalars.
     checked: dict[str, bool] = {}
+    defaults: dict[str, str] = {}  # the `default_digest` of each that the function itself had
+
+    def is_own_default(self, name: str, value: Scalar) -> bool:
+        """Whether the function had this default. Unless somebody chose it, Python computes it anew."""
+        return name in self.defaults and self.defaults[name] == default_digest(value)
+
+
+def default_digest(value: Scalar) -> str:
+    """Stands for a default, which may be larger than a signature."""
+    return hashlib.sha256(ascii(value).encode()).hexdigest()[:16]
 
 
 def read_signature(data: bytes) -> TaskSignature:

@@ -6,6 +6,7 @@ and the epoch. A worker that is not connected hears of it when it registers (`Se
 
 from __future__ import annotations
 
+import functools
 import logging
 from collections.abc import Iterator, Mapping
 from itertools import compress, islice
@@ -15,6 +16,7 @@ import msgspec
 from titan.api.commands import VERSION
 from titan.api.states import JobState
 from titan.errors import Conflict, NotFound
+from titan.fsm.dates.parameters import chosen_parameters, own_version
 from titan.fsm.expressions.filling import filled_spec, source_of
 from titan.fsm.files.artifacts import large_output
 from titan.fsm.inputs.code import code_of, version_of
@@ -53,6 +55,7 @@ from titan.spec.model import BlobRef, Call, JobSpec, Scalar
 from titan.spec.operations import ExpressionError
 from titan.spec.param_names import variables
 from titan.spec.service import DEFAULT_DRAIN_MS, variable_of
+from titan.spec.task_signature import read_signature
 from titan.spec.versions import known_to, newest_part
 from titan.spec.warm_calls import overlaps
 from titan.wire.attempt_details import OUTDATED
@@ -61,6 +64,7 @@ from titan.wire.messages import DescribeJob, KillAttempt, RunAttempt
 log = logging.getLogger(__name__)
 
 _decode_spec = msgspec.msgpack.Decoder(JobSpec).decode
+_read_signature = functools.lru_cache(maxsize=64)(read_signature)  # Every call of a task needs it.
 
 
 def run_message(state: State, attempt: Attempt, *, epoch: int, reads: int = VERSION) -> RunAttempt:
@@ -158,6 +162,24 @@ def _for_workers(declared: JobSpec, attempt: Attempt) -> JobSpec:
     return declared
 
 
+def _passed(
+    state: State, run: Run, task: JobSpec, parameters: Mapping[str, Scalar]
+) -> Mapping[str, Scalar]:
+    """Leave out the function's own defaults that nobody has chosen, so that Python computes them.
+
+    A cached result is stored under the run's values, and new code keeps them.
+    """
+    version = own_version(state, run)
+    if version is None or task.cache_ms or run.replaced_code:
+        return parameters
+    signature, chosen = _read_signature(version.signature), chosen_parameters(state, run).values
+    return {
+        name: one
+        for name, one in parameters.items()
+        if name in chosen or not signature.is_own_default(name, one)
+    }
+
+
 def _with_arguments(task: JobSpec, run: Run, parameters: Mapping[str, Scalar]) -> JobSpec:
     """Give a saved task its arguments. One that was called shares processes as detached calls do."""
     assert task.call is not None
@@ -191,7 +213,7 @@ def _order(
     whole, uses = declared, declared.uses
     declared = _for_workers(declared, attempt)
     if declared.call is not None and declared.call.takes_parameters:
-        declared = _with_arguments(declared, run, parameters)
+        declared = _with_arguments(declared, run, _passed(state, run, declared, parameters))
     if run.is_detached and run.pipeline:  # as variables, its arguments would need a process each
         parameters = {}
     if run.is_detached:

@@ -57,7 +57,12 @@ def checked_arguments(
         raise InvalidSpec(problems=(*wrong[:PROBLEMS_MAX], *more))
     nulls = {name: None for name, one in found.items() if one is None and filled[name] is not None}
     data = msgspec.msgpack.encode(
-        {key: one for key, one in filled.items() if one is not None} | nulls
+        {
+            key: one
+            for key, one in filled.items()
+            if one is not None and (key in given or not signature.is_own_default(key, one))
+        }
+        | nulls
     )
     if not nulls and len(data) <= JOB_SPEC_BYTES_MAX and not why_not_parameters(filled):
         return found
