@@ -14,8 +14,10 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.test_safe_cluster import machines as _machines
+from titan.calls.python_version import OtherPython
 from titan.cli.local import LocalCluster, quiet_ports
 from titan.cli.servers.up import wait_ready
+from titan.spec.call_marks import CALLER_VARIABLE
 
 machines = _machines
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(600)]
@@ -166,3 +168,9 @@ async def test_calls_use_the_client_under_tls_and_print_no_notes(machines, tmp_p
         )
         minor = minor_of(python)
         assert (done.stderr, done.stdout) == ("", f"{minor} {minor}\n5\n")
+
+
+def test_a_job_that_chose_its_python_is_not_told_to_install_one(monkeypatch):
+    monkeypatch.delenv(CALLER_VARIABLE, raising=False)
+    advice = str(OtherPython("cpython 3.99"))
+    assert ("uv python install" in advice, ".python-version" in advice) == (False, True)

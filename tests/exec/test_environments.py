@@ -141,6 +141,7 @@ async def test_a_failed_build_fails_the_attempt_before_it_starts_with_the_reason
     ended = await result(master, 1)
     assert (ended.cause, ended.exit_code) == ("not_prepared", -1)
     assert "no_such_package_anywhere" in ended.detail
+    assert f"with Python 3.{sys.version_info.minor}" in ended.detail
     assert "no_such_package_anywhere" in log_text(running, 1)
     assert built(running) == []
     make_wheel(wheels, "no_such_package_anywhere")

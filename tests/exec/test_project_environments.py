@@ -163,6 +163,7 @@ async def test_a_stale_lock_file_is_updated_or_with_uv_locked_fails_once(project
     first, second = await project.fail(**locked), await project.fail(**locked)
     assert first.cause == second.cause == "start_failed"  # which is not retried
     assert "needs to be updated" in first.detail
+    assert f"with Python 3.{sys.version_info.minor} (`python` or --python" in first.detail
     assert first.log_bytes >= len(first.log) > 0
     assert (second.detail, second.log) == (first.detail, b"")
     await until(lambda: not project.stored())

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Sequence
 from typing import Final
 
-from titan.spec.call_marks import INVOKE_PREFIX
+from titan.spec.call_marks import CALLER_VARIABLE, INVOKE_PREFIX
 
 PYTHON: Final = f"{sys.implementation.name} {sys.version_info.major}.{sys.version_info.minor}"
 PYTHON_CHARS_MAX: Final = 64
@@ -17,12 +18,18 @@ class OtherPython(Exception):
     """The bytecode is of another version of Python, and could crash this one."""
 
     def __str__(self) -> str:
+        wanted = self.args[0].partition(" ")[2]
+        remedy = f"choose {wanted} in the job's `python`, image, .python-version or environment.yml"
+        if CALLER_VARIABLE in os.environ:  # The worker's own Python is not the caller's.
+            remedy = (
+                f"run `uv python install {wanted}` on the workers and name no other version in "
+                ".python-version or environment.yml"
+            )
         return (
             f"it needs code that was pickled by {self.args[0]}, and this is {PYTHON}. Run your "
-            f"program with Python {PYTHON.partition(' ')[2]}, run `uv python install "
-            f"{self.args[0].partition(' ')[2]}` on the workers, move the code into a module, or "
-            "set serializer='pickle' so that workers import your script or initializer. Only "
-            "the first two help with lambdas and serializer='cloudpickle'"
+            f"program with Python {PYTHON.partition(' ')[2]}, {remedy}, move the code into a "
+            "module, or set serializer='pickle' so that workers import your script or "
+            "initializer. Only the first two help with lambdas and serializer='cloudpickle'"
         )
 
 
