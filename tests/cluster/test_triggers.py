@@ -224,3 +224,27 @@ async def _nobody_leads(cluster: Cluster) -> None:
         await cluster.wait_until(send, lambda status: status == 200, timeout_s=30)
     events = (await cluster.client.triggers.get("build.push")).events
     assert [one.outcome for one in events if one.id == "late"] == ["started"]
+
+
+ORDERS = """
+name: orders
+project: false
+parameters: {order: ""}
+triggers: {placed: {key: order, with: {order: "${{ event.value }}"}}}
+jobs: [{id: ship, command: "true"}]
+"""
+
+
+async def test_each_write_starts_its_run_in_order_through_a_failover(cluster, tmp_path):
+    (path := tmp_path / "orders.yaml").write_text(ORDERS)
+    code, _, said = await titan("deploy", "--masters", ",".join(cluster.addresses), str(path))
+    assert code == 0, said
+    client, orders = cluster.client, [f"order-{number}" for number in range(60)]
+    for order in orders:
+        await client.store.set("order", order)
+        if order == "order-30":
+            await cluster.kill_leader()
+    while len(runs := await client.runs.list(limit=100)) < len(orders):
+        await asyncio.sleep(0.05)
+    views = [await client.runs.get(run.id) for run in reversed(runs)]
+    assert [view.parameters["order"] for view in views] == orders

@@ -404,7 +404,10 @@ def validate_triggers(state: State) -> None:
         assert trigger.created <= trigger.revision <= state.index, f"{name} comes from the future"
         most = TRIGGER_FILES_MAX if trigger.spec.on == FILES else TRIGGER_REMEMBERED_MAX
         assert len(trigger.seen) <= most, f"{name} remembers too much"
-        assert len(trigger.waiting) <= TRIGGER_WAITING_MAX, f"{name} has too much waiting"
+        is_bounded = state.version >= 13 or len(trigger.waiting) <= TRIGGER_WAITING_MAX
+        assert is_bounded, f"{name} has too much waiting"
+        assert trigger.writes.keys() <= trigger.waiting.keys(), f"{name} keeps a taken write"
+        assert trigger.writes_bytes == sum(one.size_bytes for one in trigger.writes.values())
         assert trigger.spec.on in INSIDE or not trigger.waiting, f"{name} waits for nothing"
         is_heard = name in state.listening.get((namespace_of(name), trigger.spec.on), ())
         assert is_heard is (trigger.spec.on in INSIDE), f"{name} hears of nothing"

@@ -258,7 +258,7 @@ def test_channels_and_triggers_hear_of_their_namespace_alone() -> None:
     for namespace, runs, keys in (("research", ["r-1"], ["k"]), ("default", [], [])):
         seen = seen_from(machine.state, namespace)
         assert [one.run for one in read(seen, ListNotices(channel="ops"))] == runs
-        assert list(seen.triggers["x.x"].waiting) == keys
+        assert [one.key for one in seen.triggers["x.x"].writes.values()] == keys
     (notice,) = read(seen_from(machine.state, "research"), ListNotices(channel="ops"))
     message = compose(notice, pages="/")
     assert message.link == "/runs/r-1?namespace=research"

@@ -9,7 +9,6 @@ import pytest
 
 from tests.fsm.driver import MachineDriver, chain
 from titan.api.channels import SetChannel
-from titan.api.coordination import KvDelete, KvPut
 from titan.api.pipelines import DeletePipeline, SavePipeline, SubmitSaved
 from titan.api.runs import CancelRun
 from titan.api.secrets import KeepSecret
@@ -201,24 +200,6 @@ def test_pipelines_that_start_each_other_come_to_an_end(machine: MachineDriver) 
                 started += [answer[1]] if answer[1] else []
     assert len(machine.state.runs) == TRIGGER_HOPS_MAX + 1
     assert "chained triggers" in answer[2]
-
-
-def test_a_key_that_changes_starts_one_run_for_its_last_value(machine: MachineDriver) -> None:
-    after(machine, "key", "config/*", parameters={"commit": "${{ event.value }}"})
-    machine.do(KvPut(key="config/a", value=b"1"))
-    machine.do(KvPut(key="config/a", value=b"2"))
-    machine.do(KvPut(key="other", value=b"3"))
-    trigger = machine.state.triggers["build.x"]
-    early = command_for(machine.state, trigger, "config/a")
-    machine.do(KvPut(key="config/a", value=b"4"))  # between the look and its effect
-    first = machine.do(early)[1]
-    [[_, second, _, _]] = look(machine)
-    assert [machine.run(run).parameters["commit"] for run in (first, second)] == ["2", "4"]
-    assert machine.do(early)[3] is True
-    machine.do(KvDelete(key="config/a"))
-    [[_, third, _, _]] = look(machine)
-    assert machine.run(third).parameters == {"commit": None}
-    assert machine.refuse(msgspec.structs.replace(early, id="config/a@1")) == "stale_event"
 
 
 def test_files_are_remembered_as_long_as_they_lie_there(machine: MachineDriver) -> None:

@@ -64,6 +64,7 @@ _HINTS: Final = {
     "already_started": "a started job cannot be changed; cancel it, or reroute it with restart",
     "already_over": "it has finished: rerun it instead",
     "not_own_run": "a task may change its own run only",
+    "trigger_full": "nothing was written; retry once its runs have started, or pause the trigger",
     "volume_in_use": "stop that job first; snapshot, restore and adopt can do so with --stop",
     "writer_may_be_running": "reconnect that worker, or turn it off and pass --allow-two-writers",
     "wrong_type": "use set operations for sets and value operations for values",

@@ -14,6 +14,7 @@ from titan.fsm.coordination.kv_writes import Change, PendingWrites, decide, perf
 from titan.fsm.coordination.locks import why_not_held
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
+from titan.fsm.kernel.trigger_outbox import why_not_written
 from titan.fsm.state.model import State
 from titan.spec.messages import msg
 
@@ -29,6 +30,8 @@ def write(state: State, cmd: KvWrite, at: Stamp) -> Outcome:
     change = decide(cmd, state.kv.get(cmd.key), keys=len(state.kv))
     if isinstance(change, Rejected):
         return change
+    if change.act and (refusal := why_not_written(state, cmd.key)):
+        return refusal
     turn = Turn(state, at)
     return turn.done(perform(turn, change))
 
@@ -45,6 +48,8 @@ def check(draft: Draft, cmd: KvWrite) -> Change | Rejected:
         return change
     if isinstance(cmd, KvCas) and not change.act:
         return Rejected("cas_failed", msg("'{}' does not have the expected value", cmd.key))
+    if change.act and (refusal := why_not_written(draft.state, cmd.key)):
+        return refusal
     pad.note(change, before)
     return change
 

@@ -169,7 +169,8 @@ def perform(turn: Turn, change: Change) -> Any:
     if change.act:
         _change(turn, change)
         turn.events.append(KeyChanged(change.key))
-        trigger_outbox.key_changed(turn, change.key)
+        member = change.member if change.act in ("add", "remove") else None
+        trigger_outbox.key_changed(turn, change.key, member=member)
     return turn.at.index if change.answer is None else change.answer
 
 

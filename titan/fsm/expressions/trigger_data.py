@@ -7,7 +7,7 @@ from typing import Any
 from titan.calls.plain_outputs import expression_value, opaque_parts, why_no_json
 from titan.fsm.files.artifacts import large_output
 from titan.fsm.state.model import Run, State
-from titan.fsm.state.triggers import Trigger, Waiting
+from titan.fsm.state.triggers import KeyWrite, Trigger, Waiting
 from titan.ids import RunId
 from titan.limits import EXPRESSION_DATA_BYTES_MAX
 from titan.spec.namespaces import namespace_of, plain, qualified
@@ -17,7 +17,9 @@ from titan.spec.typed_values import typed, typed_output
 
 def event_of(state: State, trigger: Trigger, subject: str) -> Event | None:
     """Build the event about an ended run or a changed key; return None if the run has been deleted."""
-    if trigger.spec.on != PIPELINE:
+    if (write := trigger.writes.get(subject)) is not None:
+        return Event(_write(state, write, namespace=namespace_of(trigger.name)))
+    if trigger.spec.on != PIPELINE:  # queued below cluster version 13
         return Event(_key(state, qualified(namespace_of(trigger.name), subject)))
     run = state.runs.get(RunId(subject))
     return None if run is None else _run(state, run)
@@ -57,6 +59,15 @@ def about_run(run: Run) -> dict[str, Any]:
         "date": run.date,
         "ended_ms": run.ended_ms,
     }
+
+
+def _write(state: State, write: KeyWrite, *, namespace: str) -> dict[str, Any]:
+    """Build a write's event data. For a set, `value` lists the members that it has now."""
+    value = None if write.value is None else typed_output(write.value)
+    if write.member is not None and not write.is_deleted:
+        item = state.kv.get(qualified(namespace, write.key))
+        value = list(item.members or ()) if item else []
+    return {"key": write.key, "value": value, "member": write.member, "deleted": write.is_deleted}
 
 
 def _key(state: State, key: str) -> dict[str, Any]:

@@ -37,7 +37,7 @@ class Rejected(msgspec.Struct, frozen=True):
     signal_gone, out_of_order, unknown_gate, gate_decided, not_an_approver, invalid_answers,
     unknown_pipeline, invalid_parameters, revision_changed, unknown_revision, cannot_undo,
     nothing_failed, already_started, already_over, not_own_run,
-    unknown_budget, budget_exhausted, gate_holds, gate_changed, stale_base, scoped_role.
+    unknown_budget, budget_exhausted, gate_holds, gate_changed, stale_base, scoped_role, trigger_full.
     """
 
     code: str

@@ -2,7 +2,8 @@
 
 Noted while it is applied, so no failover loses any. The leader then looks at it, asks the condition of the
 trigger and proposes `TakeEvent` (`titan/master/duties/event_triggers.py`): so expressions over large
-outputs hold up no entry. Several changes of one key before the leader looks are one event, about the last.
+outputs hold up no entry. Each write to a key is an event with its own value. A full trigger refuses further
+writes. Ends of runs and expiries cannot be refused, and are bounded by the runs and keys that exist.
 """
 
 from __future__ import annotations
@@ -12,11 +13,13 @@ from fnmatch import fnmatchcase
 
 from titan.fsm.kernel.events import TriggerChanged
 from titan.fsm.kernel.handlers import Turn
+from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.state.model import Run, State
-from titan.fsm.state.triggers import Trigger, Waiting
-from titan.limits import TRIGGER_WAITING_MAX
+from titan.fsm.state.triggers import KeyWrite, Trigger, Waiting
+from titan.limits import TRIGGER_WAITING_MAX, TRIGGER_WRITES_BYTES_MAX, TRIGGER_WRITES_MAX
 from titan.spec.namespaces import namespace_of, plain
 from titan.spec.triggers import KEY, PIPELINE
+from titan.spec.version_gates import Since
 
 INSIDE = (PIPELINE, KEY)
 
@@ -35,11 +38,40 @@ def followers(state: State, run: Run) -> Iterator[Trigger]:
                 yield trigger
 
 
-def key_changed(turn: Turn, key: str) -> None:
+def why_not_written(state: State, key: str) -> Rejected | None:
+    """Refuse a write for which a trigger has no room. A commit that finds room is taken whole."""
+    if not state.listening:
+        return None
+    for trigger in _for(state, KEY, plain(key), namespace=namespace_of(key)):
+        count = len(trigger.writes)
+        if count >= TRIGGER_WRITES_MAX or trigger.writes_bytes >= TRIGGER_WRITES_BYTES_MAX:
+            why = f"trigger '{plain(trigger.name)}' already has {count} pending writes"
+            return Rejected("trigger_full", why)
+    return None
+
+
+def key_changed(turn: Turn, key: str, *, member: str | None = None) -> None:
     """Queue an event for the triggers on a key that was written, deleted or has expired."""
-    if turn.state.listening:
-        for trigger in _for(turn.state, KEY, plain(key), namespace=namespace_of(key)):
-            _keep(turn, trigger, plain(key), hops=_hops_of_writer(turn))
+    if not turn.state.listening:
+        return
+    item = turn.state.kv.get(key)
+    value = None if item is None or item.binary or member is not None else item.value
+    write = KeyWrite(key=plain(key), value=value, member=member, is_deleted=item is None)
+    for trigger in _for(turn.state, KEY, write.key, namespace=namespace_of(key)):
+        subject = write.key
+        if turn.state.version >= Since.EVERY_EVENT:
+            trigger.last_write += 1
+            subject = f"{write.key}#{trigger.last_write}"
+            trigger.writes[subject] = write
+            trigger.writes_bytes += write.size_bytes
+        _keep(turn, trigger, subject, hops=_hops_of_writer(turn))
+
+
+def take(trigger: Trigger, subject: str) -> None:
+    """Remove an event from the queue."""
+    del trigger.waiting[subject]
+    if (write := trigger.writes.pop(subject, None)) is not None:
+        trigger.writes_bytes -= write.size_bytes
 
 
 def _hops_of_writer(turn: Turn) -> int:
@@ -57,7 +89,8 @@ def _for(state: State, kind: str, name: str, *, namespace: str) -> Iterator[Trig
 
 def _keep(turn: Turn, trigger: Trigger, subject: str, *, hops: int) -> None:
     waiting = trigger.waiting
-    if subject not in waiting and len(waiting) >= TRIGGER_WAITING_MAX:
+    drops_oldest = turn.state.version < Since.EVERY_EVENT
+    if drops_oldest and subject not in waiting and len(waiting) >= TRIGGER_WAITING_MAX:
         del waiting[next(iter(waiting))]
         trigger.lost += 1
     waiting[subject] = Waiting(turn.at.index, hops)

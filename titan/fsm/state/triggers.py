@@ -12,7 +12,7 @@ from titan.ids import JobId, RunId, run_id_of
 from titan.limits import TRIGGER_EVENTS_KEPT
 from titan.spec.dates import Interval, Period
 from titan.spec.model import Scalar, TriggerSpec
-from titan.spec.versions import Since7, Since8, Since10, Since12
+from titan.spec.versions import Since7, Since8, Since10, Since12, Since13
 
 
 class Happened(msgspec.Struct, frozen=True, array_like=True):
@@ -36,6 +36,21 @@ class Waiting(msgspec.Struct, frozen=True, array_like=True):
     hops: int = 0  # how many events of the cluster itself led to it, one after the other
 
 
+class KeyWrite(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What one write has done to a key. A set is not copied, because it can be very large."""
+
+    since: ClassVar[int] = 13
+    key: str
+    value: bytes | None = None  # None for a deleted or binary key, and for a set
+    member: str | None = None  # that was added to a set or removed from it
+    is_deleted: bool = False
+
+    @property
+    def size_bytes(self) -> int:
+        """What it counts against the limit of its trigger."""
+        return len(self.value or b"") + len((self.member or "").encode())
+
+
 class Trigger(msgspec.Struct, kw_only=True):
     """One trigger. `revision` is the index of the log that declared it: an event that was judged by an
     older declaration is refused."""
@@ -51,7 +66,7 @@ class Trigger(msgspec.Struct, kw_only=True):
     set_ms: int = 0
     is_paused: bool = False
     seen: dict[RunId, bool] = {}  # the id of the run of each event, and whether there was one
-    waiting: dict[str, Waiting] = {}  # by run or key, oldest first
+    waiting: dict[str, Waiting] = {}  # by run or write, oldest first
     events: tuple[Happened, ...] = ()  # the newest last
     counts: dict[str, int] = {}  # of all events, by outcome
     lost: int = 0  # events that nobody looked at, since too many waited
@@ -62,6 +77,9 @@ class Trigger(msgspec.Struct, kw_only=True):
     from_file: Since7[bool] = False  # declared by its pipeline's file
     deadline_set_ms: Since8[int] = 0  # since when it has had a deadline
     generation: Since8[int] = 0  # of `owner`
+    writes: Since13[dict[str, KeyWrite]] = {}  # those of `waiting`, under the same names
+    writes_bytes: Since13[int] = 0
+    last_write: Since13[int] = 0  # numbers them, since one entry can write a key several times
 
     def note(self, event: Happened) -> None:
         """Count it, and show it among the newest; in place of the tries of the same event that failed."""

@@ -19,7 +19,7 @@ from titan.fsm.inputs import dated
 from titan.fsm.kernel.events import TriggerChanged
 from titan.fsm.kernel.handlers import Stamp, Turn, handles
 from titan.fsm.kernel.outcomes import Outcome, Rejected
-from titan.fsm.kernel.trigger_outbox import INSIDE
+from titan.fsm.kernel.trigger_outbox import INSIDE, take
 from titan.fsm.mutations.output_readers import why_unserved
 from titan.fsm.pipelines.starting import start_saved
 from titan.fsm.state.model import Run, State
@@ -62,9 +62,11 @@ def take_event(state: State, cmd: TakeEvent, at: Stamp) -> Outcome:
     subject, waiting = _waiting(trigger, cmd.id)
     if trigger.spec.on in INSIDE and waiting is None:
         return Rejected("stale_event", msg("this event is no longer pending"))
+    if subject in trigger.writes and subject != next(iter(trigger.writes)):
+        return Rejected("stale_event", "an earlier write is still pending")
     found = _settle(turn, trigger, cmd, run, hops=0 if waiting is None else waiting.hops + 1)
     if waiting is not None and cmd.id == f"{subject}@{waiting.at}":
-        del trigger.waiting[subject]  # else it has changed again meanwhile
+        take(trigger, subject)  # else it has changed again meanwhile
     if not _can_be_redelivered(state, trigger, found):
         if len(trigger.seen) >= _remembered_max(trigger):
             del trigger.seen[next(iter(trigger.seen))]

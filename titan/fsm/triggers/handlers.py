@@ -72,6 +72,7 @@ def apply_set(state: State, cmd: SetTriggers, at: Stamp) -> Applied:
             spec.what,
         ):  # it waits for something else
             trigger.waiting, trigger.problem = {}, ""
+            trigger.writes, trigger.writes_bytes = {}, 0
         trigger.spec = spec
         authors.set_owner(trigger, authors.named(state, cmd.owner, at.token))
         trigger.deadline_set_ms = (trigger.deadline_set_ms or at.now_ms) if spec.deadline_ms else 0

@@ -43,14 +43,20 @@ class EventTriggers(LeaderService):
         return not self.term.state.triggers
 
     async def tick(self) -> None:
-        """Process the oldest events of every trigger."""
-        state = self.term.state
+        """Process the oldest events of each trigger in turn, so as to keep up with a burst."""
+        while await self._take_round():
+            pass
+
+    async def _take_round(self) -> bool:
+        """Return whether a trigger has advanced and has more events."""
+        state, has_more = self.term.state, False
         for trigger in [one for one in state.triggers.values() if one.waiting]:
-            found = [
-                command_for(state, trigger, subject)
-                for subject in list(islice(trigger.waiting, AT_ONCE))
-            ]
+            subjects = list(islice(trigger.waiting, AT_ONCE))
+            found = [command_for(state, trigger, subject) for subject in subjects]
             await asyncio.gather(*[self.term.submit(command) for command in found])
+            if trigger.waiting and any(subject not in trigger.waiting for subject in subjects):
+                has_more = True
+        return has_more
 
 
 @dataclass
@@ -105,13 +111,14 @@ class DateTriggers(LeaderService):
 def command_for(state: State, trigger: Trigger, subject: str) -> TakeEvent:
     """Evaluate an event, and build the command that applies the verdict."""
     verdict = evaluate(trigger, lambda: event_of(state, trigger, subject))
+    write = trigger.writes.get(subject)
     return TakeEvent(
         name=trigger.name,
         revision=trigger.revision,
         id=id_of(subject, trigger.waiting[subject]),
         outcome=verdict.outcome,
         parameters=verdict.parameters,
-        what=f"{trigger.spec.on} {subject}"[:NAME_CHARS_MAX],
+        what=f"{trigger.spec.on} {write.key if write else subject}"[:NAME_CHARS_MAX],
         why=verdict.why,
     )
 

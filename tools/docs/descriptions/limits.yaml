@@ -179,7 +179,9 @@ Schedules and triggers:
   TRIGGERS_MAX: Number of triggers
   TRIGGERS_PER_PIPELINE_MAX: Triggers per pipeline
   TRIGGER_REMEMBERED_MAX: Events deduplicated per trigger
-  TRIGGER_WAITING_MAX: Pending events per trigger
+  TRIGGER_WAITING_MAX: Pending events per trigger, below cluster version 13
+  TRIGGER_WRITES_MAX: Pending writes per key trigger
+  TRIGGER_WRITES_BYTES_MAX: Values of the pending writes of one key trigger
   TRIGGER_HOPS_MAX: Length of a trigger chain
   UPSTREAMS_MAX: Upstream pipelines per trigger
   LEDGER_RESULTS_MAX: Results remembered per pipeline for dependencies by date

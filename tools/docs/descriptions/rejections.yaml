@@ -78,6 +78,7 @@ Keys, locks and signals:
   lock_lost: You no longer hold the lock.
   lock_queue_full: Too many clients are waiting for the lock.
   mailbox_full: Too many signals are unread.
+  trigger_full: Too many writes are waiting for a trigger on this key.
   out_of_order: An older signal of the same name is unread.
   signal_gone: The signal was already received.
   wrong_type: The operation does not apply to the key's type.
