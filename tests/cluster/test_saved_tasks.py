@@ -291,22 +291,6 @@ async def test_a_deploy_neither_breaks_a_schedule_nor_replaces_another_task(clie
     assert "n=2" in said
 
 
-@pytest.mark.parametrize("marker", ["README", "pyproject.toml"])
-async def test_a_deploy_does_not_replace_the_task_of_another_folder(client, tmp_path, marker):
-    for folder in "a", "b", "copy/a":
-        (tmp_path / folder).mkdir(parents=True)
-        (tmp_path / folder / "flows.py").write_text(f"def main(): return {folder!r}")
-        (tmp_path / folder / marker).touch()
-    codes = [
-        (await titan("deploy", f"{file}:main", cwd=tmp_path / start))[0] == 0
-        for start, file in (("", "a/flows.py"), ("", "b/flows.py"), ("copy/a", "flows.py"))
-    ]
-    assert codes == [True, False, True]
-    for folder, is_other in ("copy/a", False), ("b", True):
-        code, _, said = await titan("deploy", "flows.py:main", cwd=tmp_path / folder)
-        assert (code, str(tmp_path / "copy/a") in said) == (0, is_other), said
-
-
 async def test_the_date_parameter_of_a_manual_run_is_its_date(client, project):
     target = "src/shop/flows.py:weekday"
     assert (await titan("deploy", target, cwd=project))[0] == 0

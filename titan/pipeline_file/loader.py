@@ -31,6 +31,7 @@ from titan.pipeline_file.source_file import SourceFile
 from titan.pipeline_file.tree import Node, SourceText, read_tree
 from titan.pipeline_file.unused_settings import check_settings
 from titan.project.bundle import Bundle, Seal, bundle_files, bundle_project
+from titan.project.identity import identity_of
 from titan.project.ignore import how_to_include
 from titan.project.layout import is_no_project
 from titan.project.named_files import sent_from_home, travels_in_part
@@ -96,6 +97,7 @@ class LoadedPipeline(NamedTuple):
         {}
     )  # of each `env_file`, until `sealed`
     is_partial: bool = False  # `project_dir` is no project, so only the files that it names travel
+    is_named: bool = True  # otherwise it is named after its file
 
     async def sealed(self, seal: Seal) -> LoadedPipeline:
         """Return the pipeline as the cluster may store it, with the values of `env_file` sealed."""
@@ -230,15 +232,7 @@ def _load_function(file: Path, name: str) -> LoadedPipeline:
     assert tree is not None
     reader = _Reader(problems, project / name, text, open_world=False, locate=None, only=found)
     loaded = reader.pipeline(tree)
-    whole = file.parent.resolve() / file.name
-    start = Path.cwd() if whole.is_relative_to(Path.cwd()) else whole.parent.parent
-    place = f"{whole.relative_to(start)}:{name}"
-    source = msgspec.structs.replace(
-        loaded.source,
-        name=written,
-        place=place if len(place) > len(written) else "",
-        folder=readable(str(whole.parent)),
-    )
+    source = msgspec.structs.replace(loaded.source, name=written, folder=identity_of(file.parent))
     return loaded._replace(path=path, source=source)
 
 
@@ -402,6 +396,7 @@ class _Reader:
             modules,
             variables=self._files.variables,
             is_partial=is_project is None and travels_in_part(self._folder),
+            is_named=bool(plain.get("name")),
         )
 
     def _complete(self, reads: list[JobRead]) -> None:

@@ -24,8 +24,7 @@ class SourceFile(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     labels: dict[str, str] = {}
     schedule: ScheduleSpec | None = None
     triggers: dict[str, TriggerSpec] = {}
-    place: str = ""  # of a task: the end of its path, if the command named more of it than `name`
-    folder: str = ""  # of a task: where its file was
+    folder: str = ""  # of a task: see `titan/project/identity.py`
     variables: dict[str, dict[str, str]] = {}  # the sealed values of each `env_file`
 
     @property

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import time
 from collections.abc import Mapping
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -19,7 +20,9 @@ from titan.cli.saved import deploy_notes, pipeline_changes
 from titan.errors import AccessDenied, Conflict, NotFound, TitanError
 from titan.pipeline_file.loader import LoadedPipeline
 from titan.pipeline_file.source_file import SourceFile
+from titan.project.identity import identity_of
 from titan.sdk.caller import owner
+from titan.spec.labels import PROJECT_LABEL
 from titan.spec.model import JobSpec, PipelineSpec, Scalar
 from titan.spec.triggers import in_words
 
@@ -49,7 +52,7 @@ async def _deploy(
             name=spec.name,
             bundle=bundle,
             bundle_times=times,
-            labels=labels,
+            labels=with_project(labels, loaded),
             owner=owner(),
             source_file=loaded.source.digest,
         )
@@ -66,33 +69,40 @@ async def _deploy(
     return versions[spec.name]
 
 
-async def refuse_other_task(client: AsyncClient, loaded: LoadedPipeline) -> None:
-    """Tasks of different files can have the same name, and must not replace each other."""
-    name = loaded.spec.name
+def with_project(labels: Mapping[str, str], loaded: LoadedPipeline) -> dict[str, str]:
+    """A pipeline that is named after its file records the project, for `refuse_other_project`."""
+    own = {} if loaded.is_named else {PROJECT_LABEL: identity_of(loaded.path.parent)}
+    return {**labels, **own}
+
+
+async def refuse_other_project(client: AsyncClient, loaded: LoadedPipeline) -> None:
+    """Tasks and files of different projects can have the same name, and must not replace each other."""
+    name, is_of_task = loaded.spec.name, is_task(loaded.path)
+    if loaded.is_named and not is_of_task:
+        return
     try:
         saved = await client.pipelines.get(name)
     except (NotFound, AccessDenied):
         return
     functions = [_function_of(one) for one in saved.jobs]
-    if functions != [_function_of(one) for one in loaded.spec.jobs]:
+    if is_of_task and functions != [_function_of(one) for one in loaded.spec.jobs]:
         what = functions[0] if len(functions) == 1 and functions[0] else "other jobs"
-    else:  # by the end of its path, which other checkouts share
-        source = await _source_of(client, saved)
-        place = source.place or (source.name if ".py:" in source.name else "")
-        here = loaded.path.parent.resolve() / loaded.path.name
-        what = "" if str(here).endswith(place and f"/{place}") else place
-        if not what and source.folder not in ("", loaded.source.folder):
-            output.say(
-                f"note: this replaces the pipeline {name} that was deployed from {source.folder}; if "
-                "that is another project, name this task with @task(id=…) and deploy both again",
-                err=True,
-            )
+    else:
+        what = await other_project(client, saved, folder=loaded.path.parent)
     if what:
+        how = "@task(id=…)" if is_of_task else "`name` in its file"
         raise Conflict(
             f"the pipeline {name} already exists with {what}",
-            hint=f"name this one with @task(id=…), or replace it: titan pipelines set {name} "
+            hint=f"name this one with {how}, or replace it: titan pipelines set {name} "
             f"{loaded.path}{output.here()}",
         )
+
+
+async def other_project(client: AsyncClient, saved: PipelineView, *, folder: Path) -> str:
+    """Name the project of a saved pipeline if that is known and not this folder's, or return ""."""
+    theirs = saved.labels.get(PROJECT_LABEL) or (await _source_of(client, saved)).folder
+    is_own = theirs in ("", identity_of(folder), str(folder.resolve()))
+    return "" if is_own else f"the files of {theirs}"
 
 
 async def _source_of(client: AsyncClient, saved: PipelineView) -> SourceFile:
@@ -116,8 +126,9 @@ async def remove_old_starts(
     name = loaded.spec.name
     try:
         await client.pipelines.get(name)
+        await refuse_other_project(client, loaded)
         before = await pipeline_changes.deployed(client)
-    except (NotFound, AccessDenied):
+    except (NotFound, AccessDenied, Conflict):
         return
     saved = before.pipelines.get(name)
     triggers = before.triggers.get(name, [])
@@ -152,23 +163,20 @@ def keep_file(
     async def work(client: AsyncClient) -> tuple[PipelineSpec, int, ScheduleView | None]:
         before = await pipeline_changes.deployed(client)
         spec, given, earlier = loaded.spec, parameters, before.schedules.get(loaded.spec.name)
-        if is_task(loaded.path):
-            await refuse_other_task(client, loaded)
-            if earlier and earlier.pipeline == spec.name and spec.schedule:
-                # A task's code says nothing about its schedule, so only the options change that.
-                zone = (spec.schedule if has_timezone else earlier.spec).timezone
-                when = replace(
-                    earlier.spec,
-                    cron=spec.schedule.cron,
-                    timezone=zone,
-                    paused=False,
-                    parameters={},
-                )
-                kept = earlier.spec.parameters | earlier.parameters
-                given = {
-                    name: one for name, one in kept.items() if name in spec.inputs
-                } | parameters
-                spec = replace(spec, schedule=when)
+        await refuse_other_project(client, loaded)
+        if is_task(loaded.path) and earlier and earlier.pipeline == spec.name and spec.schedule:
+            # A task's code says nothing about its schedule, so only the options change that.
+            zone = (spec.schedule if has_timezone else earlier.spec).timezone
+            when = replace(
+                earlier.spec,
+                cron=spec.schedule.cron,
+                timezone=zone,
+                paused=False,
+                parameters={},
+            )
+            kept = earlier.spec.parameters | earlier.parameters
+            given = {name: one for name, one in kept.items() if name in spec.inputs} | parameters
+            spec = replace(spec, schedule=when)
         changed = loaded._replace(spec=spec)
         is_saved = spec.name in before.pipelines
         settings = await deploy_notes.settings_of(client, spec.name) if is_saved else {}

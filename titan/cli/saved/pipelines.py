@@ -22,7 +22,7 @@ from titan.cli.options import (
     read_assignments,
     reason_option,
 )
-from titan.cli.paths import PIPELINE_FILE, is_task
+from titan.cli.paths import PIPELINE_FILE
 from titan.cli.saved import whole_dates
 from titan.cli.saved.orphans import orphans
 from titan.cli.saved.sync import sync
@@ -107,10 +107,11 @@ def _save(
     loaded = load_pipeline(file)
     spec = loaded.spec
     called = name or spec.name
-    if not name and is_task(file):
-        from titan.cli.saved.kept_file import refuse_other_task
+    if not name:
+        from titan.cli.saved.kept_file import refuse_other_project, with_project
 
-        ask.run(lambda client: refuse_other_task(client, loaded))
+        ask.run(lambda client: refuse_other_project(client, loaded))
+        labels = with_project(labels, loaded)
     before = ask.run(lambda client: _latest_version(client, called))
     number = ask.run(
         lambda client: client.pipelines.set(called, file, labels=labels, base_version=base_version)

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import shlex
 from collections.abc import Mapping
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
@@ -14,15 +15,17 @@ from titan.api.pipeline_commands import save_command
 from titan.api.schedules import SetSchedule
 from titan.cli import ask, output
 from titan.cli.saved import deploy_notes, pipeline_changes
-from titan.cli.saved.kept_file import print_kept
+from titan.cli.saved.kept_file import other_project, print_kept
 from titan.cli.saved.schedules import lost_settings, readable
 from titan.cli.submit import streams
 from titan.cli.submit.work import Asked, Words, default_name, is_service, work_of
 from titan.errors import Conflict, NotFound, UserError
+from titan.project.identity import identity_of
 from titan.sdk.caller import owner
 from titan.sdk.jobs.job import TitanJob
 from titan.sdk.jobs.packing import pack
 from titan.sdk.runs import checked, digest_of
+from titan.spec.labels import PROJECT_LABEL
 from titan.spec.model import JobSpec, PipelineSpec, ScheduleSpec
 
 if TYPE_CHECKING:
@@ -42,6 +45,8 @@ def schedule_work(
     earlier = readable(work.name)
     when = pipeline_changes.with_policies(when, earlier)
     job = TitanJob(work.name, **work.how)
+    folder = work.folder or (job.source.parent if job.source else Path.cwd())
+    labels = {**labels, PROJECT_LABEL: identity_of(folder)}
     given = streams.given_to_stdin() if asked.stdin else None
 
     async def deploy(client: AsyncClient) -> tuple[PipelineSpec, int, str]:
@@ -52,7 +57,7 @@ def schedule_work(
             jobs = tuple(replace(one, **fields) for one in packed.specs)
             spec = PipelineSpec(name=work.name, jobs=checked(work.name, jobs), schedule=when)
             if not asked.name:
-                await _refuse_other_work(client, spec)
+                await _refuse_other_work(client, spec, folder=folder)
             save = save_command(
                 spec,
                 name=spec.name,
@@ -70,12 +75,6 @@ def schedule_work(
 
     spec, version, changes = ask.run(deploy)
     print_kept(spec, version)
-    if earlier and not asked.name:
-        output.say(
-            f"note: this replaces the schedule {spec.name} ({earlier.spec.cron}); if that was another "
-            "script, deploy both again with their own --name",
-            err=True,
-        )
     kept = "" if asked.out else ", and what it writes there is not kept without --out"
     output.say(
         f"note: each run starts from a new copy of the folder as it is now{kept}; give an absolute "
@@ -106,15 +105,16 @@ def warn_of_single_run(words: Words, asked: Asked) -> None:
         )
 
 
-async def _refuse_other_work(client: AsyncClient, spec: PipelineSpec) -> None:
-    """Different commands can have the same default name, and must not replace each other."""
+async def _refuse_other_work(client: AsyncClient, spec: PipelineSpec, *, folder: Path) -> None:
+    """Different commands and projects can have the same default name, and must not replace each other."""
     try:
         saved = await client.pipelines.get(spec.name)
     except NotFound:
         return
-    if list(map(_command_of, saved.jobs)) != list(map(_command_of, spec.jobs)):
+    is_same = list(map(_command_of, saved.jobs)) == list(map(_command_of, spec.jobs))
+    if what := await other_project(client, saved, folder=folder) if is_same else "another command":
         raise Conflict(
-            f"the pipeline {spec.name} already exists with another command",
+            f"the pipeline {spec.name} already exists with {what}",
             hint=f"choose another --name, or replace it with --name {spec.name}",
         )
 
