@@ -362,8 +362,8 @@ async def test_lost_files_a_cancelled_key_and_env_are_reported(
 @task(detach=True)
 def save(text):
     print(text, end="")
-    with open(f"../upload{text}.txt", "w") as file:
-        file.write(open(".env").read())
+    assert open(".env").read() == "A=1"
+    os.symlink(".env", f"upload{text}.txt")
 """
     main = """
 logs = []

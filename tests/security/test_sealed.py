@@ -386,10 +386,8 @@ WITH_VALUES = {
 }
 
 
-async def test_a_detached_call_keeps_files_with_sealed_content_for_its_author(
-    secure_run_as, tmp_path
-):
-    call = "from writes import detached\ncall = detached.submit()\ncall.result()\nprint(call.id)"
+async def test_a_detached_call_fails_for_files_with_sealed_content(secure_run_as, tmp_path):
+    call = "from writes import detached\ncall = detached.submit()\nprint(call.id, call.exception())"
     files = {"call.py": call, "pyproject.toml": "[tool.titan]\n"}
     folder = write(tmp_path / "project", WITH_VALUES | files)
     done = await asyncio.to_thread(
@@ -401,10 +399,11 @@ async def test_a_detached_call_keeps_files_with_sealed_content_for_its_author(
         text=True,
     )
     assert done.returncode == 0, done.stderr
-    assert "only for the author and operators: env.yml, key.txt." in done.stderr
-    assert "ok.txt" not in done.stderr
-    assert "artifacts=" not in done.stderr
-    await check_downloads(secure_run_as, done.stdout.strip(), tmp_path)
+    run, reason = done.stdout.split(maxsplit=1)
+    assert ("env.yml, key.txt" in reason, "ok.txt" in reason) == (True, False), reason
+    (to := tmp_path / "bob").mkdir()
+    await secure_run_as.titan("bob", "artifacts", "get", run, cwd=to)
+    assert {one.name for one in to.rglob("*") if one.is_file()} == {"ok.txt"}
 
 
 async def check_downloads(cluster, run, folder):

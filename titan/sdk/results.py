@@ -53,9 +53,7 @@ from titan.spec.call_marks import PICKLED
 from titan.wire.attempt_details import (
     CALL_FILES_DROPPED,
     CALL_FILES_UNKNOWN,
-    ON_WORKER,
     OUTDATED,
-    WITHHELD,
     has_lost_work,
     is_of_call,
     read_call_finding,
@@ -354,13 +352,9 @@ class Results:
         if CALL_FILES_DROPPED in view.finding and "dropped" not in self.cluster.warned:
             self.cluster.warned.add("dropped")
             advice = (
-                "Everyone who can view the run could download them"
-                if WITHHELD in view.finding
-                else "To keep a file, write it inside the project, declare it with "
+                "To keep a file, write it inside the project, declare it with "
                 "@task(artifacts={'out': ['NAME']}) and fetch it with client.artifacts.download(run)"
             )
-            if ON_WORKER in view.finding:
-                advice = "Download them with `titan artifacts get RUN`"
             warn(
                 "worker_files",
                 f"call {view.id}: {view.reason}. {advice}. Other calls may do the same. "

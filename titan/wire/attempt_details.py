@@ -9,13 +9,12 @@ import msgspec
 Finding = tuple[str, ...]
 
 LEFT_FILES: Final = "left_files"  # the job wrote files that it did not declare
-ON_WORKER: Final = "on_worker"  # after `LEFT_FILES` or `CALL_FILES_DROPPED`: its worker has some
+ON_WORKER: Final = "on_worker"  # after `LEFT_FILES`: its worker has some
 CALL_FILES: Final = "call_files"  # what a call with `keeps_files` has changed: see `call_finding`
 CALL_FILES_ON_WORKER: Final = "call_files_on_worker"  # likewise, and its worker keeps large ones
 CALL_FILES_LOST: Final = "call_files_lost"  # likewise, and not all of them were kept
 CALL_FILES_UNKNOWN: Final = "call_files_unknown"  # followed by why its worker cannot tell
 CALL_FILES_DROPPED: Final = "call_files_dropped"  # of a call without it; the detail names them
-WITHHELD: Final = "withheld"  # after `CALL_FILES_DROPPED`: some have a secret
 OUTSIDE_INPUT: Final = "outside_input"  # last, with `NOT_CACHED`; masters do not store it
 NO_PROGRAM: Final = "no_program"  # followed by the name that is not in PATH
 

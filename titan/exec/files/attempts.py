@@ -48,8 +48,10 @@ from titan.exec.files.unkept import (
     remark_private,
     remark_withheld,
     undeclared_changes,
+    why_lost,
     why_unwritten,
 )
+from titan.exec.functions.orders import is_unattended
 from titan.exec.functions.protocol import CALL_FAILED
 from titan.exec.host.job_paths import open_file
 from titan.exec.host.job_user import JobUser
@@ -57,6 +59,7 @@ from titan.exec.host.trees import remove_tree
 from titan.exec.launch import secret_env
 from titan.exec.transient.results import ResultWriter, TransientResults
 from titan.exec.workspaces.projects import Projects
+from titan.exec.workspaces.strays import STRAY
 from titan.exec.workspaces.workspace import Workspace, refuse_link, take_large_output
 from titan.files import fileset
 from titan.files.fast_digests import is_fast_digest
@@ -77,7 +80,6 @@ from titan.limits import (
     SMALL_RESULTS_AT_ONCE,
     UPLOAD_BYTES_PER_S_MIN,
 )
-from titan.spec.call_marks import DETACHED_PREFIX
 from titan.spec.file_names import named, to_name
 from titan.spec.globs import first_match
 from titan.spec.keyed_objects import ObjectState
@@ -92,7 +94,6 @@ from titan.wire.attempt_details import (
     LEFT_BEHIND,
     LEFT_FILES,
     ON_WORKER,
-    WITHHELD,
     Finding,
     call_finding,
 )
@@ -273,7 +274,7 @@ class AttemptFiles:
                 ending = Ending()
                 if order.spec.artifacts_out:
                     ending = await self._store_declared(order, workspace, put, is_fast=is_fast)
-                    if went_well and _is_detached(order) and not ending.cause:
+                    if went_well and is_unattended(order) and not ending.cause:
                         changed = await asyncio.to_thread(undeclared_changes, workspace, order.spec)
                         changed = await differing(changed, workspace.cwd, order, self._projects)
                         ending = _lost_update(ending.artifacts, changed) if changed else ending
@@ -351,53 +352,73 @@ class AttemptFiles:
         return await self._keep_written(order, written)
 
     async def _keep_written(self, order: RunAttempt, written: Written | None) -> Ending:
-        """Upload small files, and keep large ones here. Fails only a detached call's lost update."""
+        """Upload small files, and keep large ones here. The caller fetches them."""
         if written is None:
             return Ending()
-        scratch, left = self._scratch / f"written-{order.attempt}", None
+        if is_unattended(order):
+            return await self._keep_or_fail(order, written)
+        left = None
         lost = "links are not stored" if written.links else ""
         lost = "files outside the project's folder" if written.above else lost
         large: list[Found] = []
         private: list[Found] = []
-        withheld: list[str] = []
         try:
             secrets = secret_env.hidden(order)
             sealed = await sealed_values(order, self._projects) if written.files else []
             small, large, private, withheld = await undisturbed(
                 _what_to_keep, secrets, sealed, written.files
             )
-            dropped = [*written.above, *written.links, *_top_names(large)]
             if withheld:
                 lost = f"{named(withheld)} contains a secret"
-            copies = await undisturbed(partial(copied, small, to=scratch, mapped=written.mapped))
-            if copies := sorted([*copies, *record_of(written.changes, to=scratch)]):
-                left = await self._store(order, copies, self._put)
+            left = await self._store_copies(order, small, written)
             if (here := sorted([*large, *private])) and not await self._left.keep(
                 order.run, order.attempt, cwd=None, found=here, is_private=bool(private)
             ):
-                lost, dropped, private = "too large", [*dropped, *_paths(private)], []
+                lost = "too large"
         except Exception as error:
-            lost, dropped = self._not_stored(order.attempt, error).detail, written.names
-            private = []
-        finally:
-            remove_tree(scratch)
-        uploaded = written.uploaded if _is_detached(order) else ()
-        if changed := await differing(uploaded, written.cwd, order, self._projects):
-            return _lost_update(left, changed)
-        if _is_detached(order) and (lost or large or private):  # nobody is there to fetch them
-            remarks = {
-                remark_of_call(dropped): dropped,
-                remark_withheld(withheld): withheld,
-                remark_private(_paths(private)): _paths(private),
-            }
-            remark = "; ".join(text for text, names in remarks.items() if names)
-            finding = (CALL_FILES_DROPPED, WITHHELD) if withheld else (CALL_FILES_DROPPED,)
-            finding = (CALL_FILES_DROPPED, ON_WORKER) if private else finding
-            return Ending(left, detail=secret_env.masked(order, remark), finding=finding)
+            lost = self._not_stored(order.attempt, error).detail
         if lost:
             return Ending(left, finding=not_kept(written, lost))
         code = CALL_FILES_ON_WORKER if large or private else CALL_FILES
         return Ending(left, finding=call_finding(code, written.place, named(written.names)))
+
+    async def _keep_or_fail(self, order: RunAttempt, written: Written) -> Ending:
+        """Upload the files of an unattended call at any size, since nobody fetches them from here."""
+        if len(written.files) > BUNDLE_FILES_MAX:
+            detail = f"it wrote more than {BUNDLE_FILES_MAX} files; put scratch files in $TMPDIR"
+            return Ending(cause=CALL_FAILED, detail=detail)
+        try:
+            sealed = await sealed_values(order, self._projects) if written.files else []
+            small, large, private, withheld = await undisturbed(
+                _what_to_keep, secret_env.hidden(order), sealed, written.files
+            )
+            left = await self._store_copies(order, [*small, *large], written)
+        except Exception as error:
+            return self._not_stored(order.attempt, error)
+        if changed := await differing(written.uploaded, written.cwd, order, self._projects):
+            return _lost_update(left, changed)
+        # A stray may be another job's, and a link holds no data.
+        reported = [one for one in written.above if one.startswith(STRAY)] + written.links
+        if why := why_lost(
+            above=[one for one in written.above if one not in reported],
+            private=[*withheld, *_paths(private)],
+        ):
+            return Ending(left, cause=CALL_FAILED, detail=secret_env.masked(order, why))
+        if reported:
+            remark = secret_env.masked(order, remark_of_call(reported))
+            return Ending(left, detail=remark, finding=(CALL_FILES_DROPPED,))
+        return Ending(left, finding=call_finding(CALL_FILES, written.place, named(written.names)))
+
+    async def _store_copies(
+        self, order: RunAttempt, files: Sequence[Found], written: Written
+    ) -> Manifest | None:
+        scratch = self._scratch / f"written-{order.attempt}"
+        try:
+            copies = await undisturbed(partial(copied, files, to=scratch, mapped=written.mapped))
+            copies = sorted([*copies, *record_of(written.changes, to=scratch)])
+            return await self._store(order, copies, self._put) if copies else None
+        finally:
+            remove_tree(scratch)
 
     def _free_last_inputs(self, order: RunAttempt) -> None:
         """The next result reuses their pages, and they displace nothing from the cache."""
@@ -714,10 +735,6 @@ def _written_in(workspace: Workspace, attempt: int) -> Written | None:
         return None
     refuse_link(workspace.cwd)
     return CallFolder(workspace.cwd, events=None, attempt=attempt).written_in(workspace)
-
-
-def _is_detached(order: RunAttempt) -> bool:
-    return order.spec.program.startswith(DETACHED_PREFIX)
 
 
 def _lost_update(left: Manifest | None, names: Sequence[str]) -> Ending:

@@ -286,6 +286,16 @@ def remark_private(names: Sequence[str]) -> str:
     )
 
 
+def why_lost(*, above: Sequence[str], private: Sequence[str]) -> str:
+    """Why an unattended call fails for these files; "" if there are none."""
+    if private:
+        return (
+            f"it wrote {named(private)}, which cannot be kept because of a secret or a sealed "
+            "value; put scratch files in $TMPDIR, or declare a file with a setting in artifacts.out"
+        )
+    return remark_above(above)
+
+
 def remark_above(names: Sequence[str]) -> str:
     """About the result of `names_above`; "" if it is empty."""
     text = f"it wrote {named(names)}, but only files inside the project's folder can be kept"

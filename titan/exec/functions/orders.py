@@ -53,6 +53,11 @@ def program_of(spec: JobSpec) -> str:
     return DETACHED_PREFIX if spec.program.startswith(DETACHED_PREFIX) else spec.program
 
 
+def is_unattended(order: RunAttempt) -> bool:
+    """Whether the job is a call that must keep what it writes, or fail. Leaders of 0.7.0 do not say."""
+    return order.is_unattended or order.spec.program.startswith(DETACHED_PREFIX)
+
+
 def has_only_declared(spec: JobSpec) -> bool:
     """Whether the job's own code cannot import what Titan borrows from the worker."""
     return bool(environments.wanted(spec.environment))

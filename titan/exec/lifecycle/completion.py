@@ -19,6 +19,7 @@ from titan.exec.core_events import ProcessEnded
 from titan.exec.files import dbt
 from titan.exec.files.attempts import NOT_STORED, Ending
 from titan.exec.files.unkept import remark_of_call
+from titan.exec.functions.orders import is_unattended
 from titan.exec.functions.protocol import CALL_FAILED, ENDED_MID_CALL
 from titan.exec.host.fitness import OUTPUT_CUT, is_disk_full
 from titan.exec.isolation.launcher import ExitCause, IsolationLauncher
@@ -31,7 +32,7 @@ from titan.exec.volumes import mounts, outside
 from titan.exec.volumes.mounts import Mount
 from titan.exec.workspaces.strays import Strays
 from titan.limits import UPLOAD_RECONNECTS_MAX
-from titan.spec.call_marks import DETACHED_PREFIX, RAISED
+from titan.spec.call_marks import RAISED
 from titan.wire.attempt_details import CALL_FILES_DROPPED, NOT_CACHED, ON_WORKER, is_of_call
 from titan.wire.in_threads import undisturbed
 
@@ -202,7 +203,7 @@ def with_dropped_files(execution: Execution, end: ProcessEnded, names: list[str]
     """The end of a call that has changed these files, which nobody keeps."""
     remark = secret_env.masked(execution.order, remark_of_call(names))
     detail = "; ".join(filter(None, (end.detail, remark)))
-    if execution.order.spec.program.startswith(DETACHED_PREFIX):  # It may have no reader to warn.
+    if is_unattended(execution.order):  # It may have no reader to warn.
         end = with_log_line(execution, end, remark)
     return replace(end, detail=detail, finding=(CALL_FILES_DROPPED,))
 

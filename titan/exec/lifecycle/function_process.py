@@ -26,7 +26,7 @@ from titan.common.polling import Poll
 from titan.exec.files.attempts import NOT_STORED
 from titan.exec.files.call_folder import CallFolder, Written
 from titan.exec.functions.libraries import LIBRARIES_MAX, Libraries
-from titan.exec.functions.orders import is_warm, program_of
+from titan.exec.functions.orders import is_unattended, is_warm, program_of
 from titan.exec.functions.protocol import (
     CALL_FAILED,
     LOADED,
@@ -68,7 +68,6 @@ from titan.limits import (
     OUTPUT_NOTES_BYTES_MAX,
     PROJECTS_LOADED_MAX,
 )
-from titan.spec.call_marks import DETACHED_PREFIX
 from titan.wire.in_threads import undisturbed
 from titan.wire.messages import RunAttempt
 
@@ -431,8 +430,8 @@ class FunctionProcess(Holder):
         """Note what imports and `setup` have left in its folder, and let it continue."""
         self.is_loaded = True
         if self.folder is not None:
-            is_detached = self.program == DETACHED_PREFIX  # its process serves unrelated calls
-            self.folder.mark_loaded(keeps_files=self._keeps_files and not is_detached)
+            # What its imports and `setup` write is no result of an unattended call.
+            self.folder.mark_loaded(keeps_files=self._keeps_files and not is_unattended(self.order))
         self._outbox += SPARE_ANSWER
         self._send()
 

@@ -7,6 +7,7 @@ calls until they end.
 from __future__ import annotations
 
 import asyncio
+import os
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -18,7 +19,8 @@ from titan.api.states import SHARED_CRASH
 from titan.errors import Unavailable
 from titan.exec.core_events import ProcessEnded
 from titan.exec.files.attempts import Ending
-from titan.exec.functions.orders import call_of
+from titan.exec.files.call_folder import Written
+from titan.exec.functions.orders import call_of, is_unattended
 from titan.exec.handover.records import ProcessRecord, Record
 from titan.exec.isolation.context import JobVariables
 from titan.exec.launch import secret_env
@@ -30,7 +32,6 @@ from titan.exec.lifecycle.idle_processes import IdleProcesses
 from titan.exec.lifecycle.shared_process import SharedProcess
 from titan.exec.logs.store import LogStore
 from titan.ids import AttemptId
-from titan.spec.call_marks import DETACHED_PREFIX
 from titan.spec.file_names import to_text
 
 
@@ -188,7 +189,8 @@ class OverlapExecutor(Resource[Execution]):
     def conclude(
         self, execution: Execution, end: ProcessEnded
     ) -> tuple[ProcessEnded, Upload | None]:
-        """Store a large result. Files are only reported, since nobody knows which call wrote them."""
+        """Store a large result. Nobody knows which call wrote a file, so an unattended call keeps all
+        that are new when it ends, and any other only reports them."""
         shared, folder = self._joined[execution.key], process_of(execution).folder
         if end.cause == "out_of_memory":
             shared.drains_because = "it ran out of memory"
@@ -196,13 +198,15 @@ class OverlapExecutor(Resource[Execution]):
                 end = replace(end, cause=SHARED_CRASH, detail=f"out of memory: {end.detail}")
         if not execution.has_succeeded(end):
             return end, None
-        uploaded = _changed_uploads(execution)
         # Until the last call ends, a file may be another call's temporary one.
         is_last = len(shared.members) == 1
-        if is_last and folder and (names := [*execution.workspace.strays, *folder.take_names()]):
+        if folder and is_unattended(execution.order):
+            uploaded = _changed_uploads(execution)
+            written = folder.take_written(strays=execution.workspace.strays)
+            if uploaded or written:
+                return end, partial(self._finish_after_writes, execution, uploaded, written)
+        elif is_last and folder and (names := [*execution.workspace.strays, *folder.take_names()]):
             end = with_dropped_files(execution, end, names)
-        if uploaded:
-            return end, partial(self._finish_after_writes, execution, uploaded)
         if execution.value is None:
             return end, None
         execution.end = end
@@ -210,20 +214,32 @@ class OverlapExecutor(Resource[Execution]):
         order, digest = execution.order, execution.value_digest
         return end, partial(self.calls.files.finish_call, order, execution.value, digest=digest)
 
-    async def _finish_after_writes(self, execution: Execution, uploaded: list[str]) -> Ending:
+    async def _finish_after_writes(
+        self, execution: Execution, uploaded: list[str], written: Written | None
+    ) -> Ending:
         """Any call that ends in this process may be the one whose update is lost."""
         files, order, shared = self.calls.files, execution.order, self._joined[execution.key]
         if lost := await files.lost_update(order, uploaded, cwd=execution.workspace.cwd):
             shared.drains_because = "a call changed an uploaded file"
             return lost._replace(detail=f"{lost.detail}. An overlapping call may have done so")
-        if execution.value is None:
-            return Ending()
-        return await files.finish_call(order, execution.value, digest=execution.value_digest)
+        while True:
+            if execution.value is not None:
+                value, digest = execution.value, execution.value_digest
+                ending = await files.finish_call(order, value, digest=digest, written=written)
+            else:
+                ending = Ending() if written is None else await files.keep_written(order, written)
+            if not ending.cause or written is None:
+                return ending
+            # Another call may have removed its temporary files meanwhile.
+            present = [one for one in written.files if os.path.lexists(one.source)]
+            if len(present) == len(written.files):
+                return ending
+            written = written._replace(files=present)
 
 
 def _changed_uploads(execution: Execution) -> list[str]:
-    """Return the project's files that the calls in the process of a detached call have written to."""
+    """Return the project's files that the calls in this one's process have written to."""
     folder, project = process_of(execution).folder, execution.workspace.project
-    if not (folder and project and execution.order.spec.program.startswith(DETACHED_PREFIX)):
+    if not (folder and project):
         return []
     return [to_text(name) for name in folder.since_load() if name in project.mtimes]

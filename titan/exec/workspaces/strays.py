@@ -15,6 +15,7 @@ from typing import Final
 from titan.exec.host.trees import below
 from titan.exec.workspaces.fingerprint import Fingerprint
 
+STRAY: Final = "../../"
 _ENTRIES_MAX: Final = 1000  # a larger tree counts as written by each job of its runs
 _TICK_NS: Final = 10_000_000  # time stamps lag behind the clock
 
@@ -44,7 +45,7 @@ class Strays:
         found = [one for one in self.runs if self._has_changed(one, since_ns - _TICK_NS, now)]
         for name in found:
             self.runs[name] |= now
-        return [f"../../{name}" for name in sorted(found)]
+        return [STRAY + name for name in sorted(found)]
 
     def _has_changed(self, name: str, since_ns: int, running: set[str]) -> bool:
         path = self._root / name

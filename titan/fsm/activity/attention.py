@@ -61,7 +61,6 @@ from titan.spec.dates import day_of
 from titan.spec.durations import in_words
 from titan.spec.namespaces import MARK, in_address, namespace_of, plain, plain_text, qualified
 from titan.spec.timetable import backfill_options
-from titan.wire.attempt_details import ON_WORKER, WITHHELD
 
 EVERY_NAMESPACE: Final = ""  # of a problem that concerns everybody; listed in the caller's first
 _NEWEST_FIRST: Final = (AttentionKind.FAILURE,)
@@ -451,10 +450,6 @@ def standstill(run: Run, job: JobId, *, cause: str, since_ms: int) -> Finding:
 def lost_files(run: Run, call: Job) -> Finding:
     """Return the finding for a detached call whose files were discarded."""
     cause = f"{call.reason}; write them outside the project, or declare them as artifacts"
-    if WITHHELD in call.history[-1].finding:  # Viewers could download an artifact.
-        cause = f"{call.reason}; write them to $TMPDIR"
-    elif ON_WORKER in call.history[-1].finding:
-        cause = f"{call.reason}; download them with `titan artifacts get {run.id}`"
     details = _of_job(run, JobId(""), cause=cause, verb="status")
     return _known(AttentionKind.LOST_FILES, run.namespace, run.ended_ms, details)
 

@@ -189,10 +189,16 @@ def _with_arguments(task: JobSpec, run: Run, parameters: Mapping[str, Scalar]) -
     return msgspec.structs.replace(task, call=call, kwargs={}, program=program)
 
 
+def _is_unattended(run: Run, job: Job, spec: JobSpec) -> bool:
+    """Whether the job is a call without a program that waits to fetch its files."""
+    is_saved = bool(run.pipeline) and job.added is None
+    is_detached = run.is_detached and spec.program.startswith(DETACHED_PREFIX)
+    return spec.call is not None and (is_saved or is_detached)
+
+
 def _keeping_files(spec: JobSpec) -> JobSpec:
-    """A detached call may have no reader to tell of the files that it has written."""
-    call, is_detached = spec.call, spec.program.startswith(DETACHED_PREFIX)
-    if call is None or not is_detached or call.workspace or overlaps(spec):
+    call = spec.call
+    if call is None or call.workspace or overlaps(spec):
         return spec
     return msgspec.structs.replace(spec, call=msgspec.structs.replace(call, keeps_files=True))
 
@@ -216,7 +222,7 @@ def _order(
         declared = _with_arguments(declared, run, _passed(state, run, declared, parameters))
     if run.is_detached and run.pipeline:  # as variables, its arguments would need a process each
         parameters = {}
-    if run.is_detached:
+    if is_unattended := _is_unattended(run, job, declared):
         declared = _keeping_files(declared)
     spec = declared if reads >= VERSION else known_to(declared, version=reads)
     if spec is not declared:
@@ -273,6 +279,7 @@ def _order(
         has_earlier_calls=attempt.number > 1 and has_past(state, run, run.jobs[attempt.job]),
         borrows_cards=attempt.borrows_cards,
         process=attempt.process,
+        is_unattended=is_unattended,
         volumes=folders_for(state, run, job, attempt=attempt.id) if spec.volumes else (),
         inputs=_inputs(state, run, spec) if spec.artifacts_in else {},
         checkpoint=checkpoint.manifest if checkpoint is not None else None,

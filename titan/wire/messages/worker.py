@@ -237,6 +237,7 @@ class RunAttempt(Message, frozen=True, kw_only=True, tag="attempt.run"):
     queued: tuple[int, int] = (0, 0)
     object_version: int = 0  # of a keyed object: see `titan/exec/functions/resident.py`
     object_state: ObjectState | None = None
+    is_unattended: bool = False  # a call that keeps what it writes, or fails
 
     @property
     def tenant(self) -> str:
