@@ -496,3 +496,14 @@ def test_an_expression_that_nobody_can_ask_is_refused_at_submission(
     refused = machine.apply(SubmitRun(run=RunId("r-1"), name="n", jobs=jobs))
     assert isinstance(refused, Rejected)
     assert why in refused.why
+
+
+def test_the_output_says_that_it_leaves_out_a_large_fan_out(machine: MachineDriver) -> None:
+    save(machine, "p", (job("each", foreach="[1, 2]"),))
+    run, child = started(machine)
+    machine.wait(0)
+    for name in ("each.0", "each.1"):
+        machine.run_job(child, name, output=b"x" * 40_000)
+    machine.wait(0)
+    machine.wait(0)
+    assert "outputs of 1 jobs are left out" in machine.view(run, "sub").reason

@@ -15,6 +15,7 @@ import msgspec
 from titan.api.states import JobState, RunState
 from titan.calls.plain_outputs import collected_json
 from titan.fsm.budgets import debits
+from titan.fsm.expressions.filling import uncollected
 from titan.fsm.graph import marks, subrun_links
 from titan.fsm.inputs import sources
 from titan.fsm.jobs import cancel, lifecycle
@@ -258,6 +259,9 @@ def outputs_of(run: Run, *, version: int, rules: int) -> tuple[bytes, int]:
         else:
             parts.append(part)
             size += len(part) + 1
+    if version >= Since.LARGE_FAN_OUTS:
+        fan_outs = (run.jobs[name] for name in run.foreach)
+        left_out += sum(1 for job in fan_outs if not job.children and uncollected(run, job))
     return b"{" + b",".join(parts) + b"}", left_out
 
 
