@@ -788,9 +788,15 @@ PEER_UNSENT_BYTES: Final = 16 * MIB  # towards a peer that reads too slowly; mor
 
 # --- HTTP ----------------------------------------------------------------------------------
 HTTP_BODY_BYTES_MAX: Final = 16 * MIB  # a declaration with its scripts; data is uploaded as a blob
+HTTP_BODY_VALUES_MAX: Final = 12_000  # keys and values: a handler reads them in one turn
+HTTP_DECLARATION_VALUES_MAX: Final = 500_000  # of edits, runs or an event: 50 ms to decode
+QUERY_ITEMS_MAX: Final = 5000  # of a filter or selection, which is read in one turn
+HTTP_BODIES_BYTES_MAX: Final = 64 * MIB  # of all bodies that a master holds; further uploads wait
+HTTP_BODIES_BEYOND_MAX: Final = 3  # uploads that go on meanwhile, so that some of them finish
 HTTP_CALL_WAIT_S_MAX: Final = 3600  # a caller that needs longer asks again
 HTTP_CALL_BYTES_MAX: Final = 44 * MIB  # of a task's arguments, result or item: 32 MiB in base64
 HTTP_WAITING_PERCENT: Final = 75  # of the HTTP connections; the others are for probes and people
+CHECKED_BYTES_MAX: Final = 256 * KIB  # of a call's arguments; a master stores the rest unread
 CHECKED_VALUES_MAX: Final = (
     20_000  # of an argument, on a master; the task's process checks the rest
 )

@@ -44,6 +44,10 @@ def reverse(data: bytes = b"", needs: str = "/") -> bytes:
     os.stat(needs)
     return data[::-1]
 
+@task
+def doubled(values: list[int], count: int) -> list[int]:
+    return [2 * value for value in values[-count:]]
+
 @dataclasses.dataclass
 class Box:
     sides: list[int]
@@ -288,6 +292,21 @@ async def test_large_binary_arguments_survive_the_cache_a_repair_and_a_rerun(end
         command = SubmitSaved(run=new_run_id(), name="reverse", rerun_of=body["run"], no_cache=True)
         assert await client.runs.wait(again := await client._write(command), 90) == "COMPLETED"
         assert await client.jobs.output(again, "reverse") == data[::-1]
+
+
+async def test_a_long_list_is_checked_by_the_worker_and_streamed_in_slices(endpoint):
+    await endpoint.deploy("doubled")
+    values = list(range(100_000))
+    async with endpoint.post({"values": values, "count": 12_000}, headers=EVENTS) as answer:
+        *events, end = events_in(await answer.text())
+    assert [int(one["data"]) for one in events] == [2 * value for value in values[-12_000:]]
+    assert end["event"] == "end"
+    rest = await endpoint.get(
+        answer.headers["Location"], EVENTS | {"Last-Event-ID": events[-3]["id"]}
+    )
+    assert events_in(rest)[:-1] == events[-2:]
+    assert (await endpoint.call(values=["x", *values], count=1))[1]["reason"] == "call_failed"
+    assert (await endpoint.call(values={"x": values}, count=1))[0] == 422
 
 
 async def test_wrong_arguments_start_nothing(endpoint):

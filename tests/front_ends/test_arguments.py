@@ -320,11 +320,11 @@ def dropped_at(endpoint, recorder, runner):
                     url="x",
                     host="x",
                     remote="x",
-                    read=mock.AsyncMock(return_value=msgspec.json.encode(body)),
                 ),
                 path,
                 msgspec.convert(query, endpoint.query),
                 endpoint.body and msgspec.convert(body, endpoint.body),
+                msgspec.json.encode(body),
             )
             api = recorder.api()
             if "/account/" in endpoint.path:

@@ -20,7 +20,7 @@ from tests.master.one_master import one_master
 from titan.api.commands import VERSION
 from titan.api.pipelines import SavePipeline
 from titan.limits import HTTP_BODY_BYTES_MAX
-from titan.master.http import endpoint, server
+from titan.master.http import server
 from titan.master.http.guard import Guard
 from titan.sdk import AsyncClient
 from titan.spec.model import Call, JobSpec
@@ -234,7 +234,7 @@ async def test_what_nobody_foresaw_is_told_in_the_same_shape(
 async def test_who_says_little_keeps_no_place(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(endpoint, "HTTP_BODY_S", 0.1)
+    monkeypatch.setattr("titan.limits.HTTP_BODY_S", 0.1)
     monkeypatch.setattr(server, "room", lambda: Room(cluster=100, http=2))
     async with one_master(tmp_path / "m") as master, asyncio.timeout(10):
         host, port = master.config.http.split(":")

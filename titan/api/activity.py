@@ -9,7 +9,7 @@ from typing import ClassVar
 
 import msgspec
 
-from titan.api.base import Query
+from titan.api.base import Few, Query
 from titan.api.budgets import BudgetView
 from titan.api.gates import GateView
 from titan.api.rules import Can
@@ -27,7 +27,7 @@ class SearchRuns(Query, frozen=True, kw_only=True, tag="runs.search"):
     name: str = ""  # exact
     state: str = ""
     owner: str = ""  # a part of it
-    labels: tuple[str, ...] = ()  # each `key=value`, or `key` for any value
+    labels: Few[str] = ()  # each `key=value`, or `key` for any value
     parameters: tuple[str, ...] = ()  # likewise
     tags: tuple[str, ...] = ()  # likewise, and a label or a parameter may match
     origin: str = ""  # as in `ListRuns`

@@ -8,7 +8,7 @@ from typing import ClassVar, Final
 
 import msgspec
 
-from titan.api.base import Query
+from titan.api.base import Few, Query
 from titan.api.budgets import BudgetView
 from titan.api.gates import GateView
 from titan.api.rules import Can
@@ -58,7 +58,7 @@ class GetAttention(Query, frozen=True, kw_only=True, tag="attention"):
 
     permission = Can.VIEW
     since: ClassVar[int] = 7
-    namespaces: tuple[str, ...] = ()
+    namespaces: Few[str] = ()
 
 
 class AttentionItem(msgspec.Struct, frozen=True, kw_only=True):

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, ClassVar, NamedTuple
+from typing import Annotated, Any, ClassVar, NamedTuple, TypeVar
 
 import msgspec
 
 from titan.api.rules import Can, Growth, Rules
+from titan.limits import QUERY_ITEMS_MAX
+
+_Item = TypeVar("_Item")
+Few = Annotated[tuple[_Item, ...], msgspec.Meta(max_length=QUERY_ITEMS_MAX)]  # in a query
 
 
 class Command(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, tag_field="!"):

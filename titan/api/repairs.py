@@ -12,7 +12,7 @@ from typing import Any, ClassVar, Final, Literal, NamedTuple, get_args
 import msgspec
 from msgspec.structs import replace
 
-from titan.api.base import ClientCommand, Query
+from titan.api.base import ClientCommand, Few, Query
 from titan.api.mutations import UseCode
 from titan.api.origins import parameter_words
 from titan.api.rules import RUN, Audit, Can, Rules, counted
@@ -122,13 +122,13 @@ class Repair(
     """
 
     action: Action = "rerun"
-    runs: tuple[RunId, ...] = ()
+    runs: Few[RunId] = ()
     pipeline: str = ""
     state: str = ""
     dates: str = ""
     since_ms: int = 0
     until_ms: int = 0
-    labels: tuple[str, ...] = ()
+    labels: Few[str] = ()
     parameters: tuple[str, ...] = ()
     jobs: tuple[str, ...] = ()
     items: tuple[str, ...] = ()

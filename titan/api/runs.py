@@ -6,7 +6,7 @@ from typing import Final
 
 import msgspec
 
-from titan.api.base import ClientCommand, Cursor, Query
+from titan.api.base import ClientCommand, Cursor, Few, Query
 from titan.api.pauses import PauseView
 from titan.api.rules import RUN, Audit, Can, Growth, Rules, counted, had_effect
 from titan.api.triggers import DateView
@@ -138,7 +138,7 @@ class ListRuns(Query, frozen=True, kw_only=True, tag="runs"):
     name: str = ""  # exact
     state: str = ""
     agent_run_id: str = ""
-    labels: tuple[str, ...] = ()  # each `key=value`, or `key` for any value; all of them must hold
+    labels: Few[str] = ()  # each `key=value`, or `key` for any value; all of them must hold
     parameters: tuple[str, ...] = ()  # likewise
     origin: str = ""  # one of `ORIGINS`, optionally with `:` and the `origin_name`
     owner: str = ""  # a part of it

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from datetime import datetime, timedelta
-from typing import ClassVar, Final
+from typing import Annotated, ClassVar, Final
 
 import msgspec
 
 from titan.api.base import Command, Query
 from titan.api.rules import LEADER_ONLY, Can, Growth
 from titan.ids import AttemptId, JobId, RunId
-from titan.limits import LIST_PAGE_MAX
+from titan.limits import BACKFILL_TIMES_MAX, LIST_PAGE_MAX
 from titan.spec.dates import Interval, day_of
 from titan.spec.tables import Model
 
@@ -57,7 +57,7 @@ class ListDependents(Query, frozen=True, kw_only=True, tag="dependents"):
     permission = Can.VIEW
     since: ClassVar[int] = 12
     pipeline: str
-    dates: tuple[str, ...]
+    dates: Annotated[tuple[str, ...], msgspec.Meta(max_length=BACKFILL_TIMES_MAX)]
 
 
 class TableView(msgspec.Struct, frozen=True, kw_only=True):

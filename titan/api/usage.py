@@ -8,7 +8,7 @@ from typing import ClassVar, Final
 
 import msgspec
 
-from titan.api.base import Query
+from titan.api.base import Few, Query
 from titan.api.rules import Can
 from titan.spec.version_gates import Since
 
@@ -30,7 +30,7 @@ class GetUsage(Query, frozen=True, kw_only=True, tag="usage"):
     since_ms: int = 0
     until_ms: int = 0
     by: tuple[str, ...] = GROUPS
-    namespaces: tuple[str, ...] = ()
+    namespaces: Few[str] = ()
 
 
 class UsageRow(msgspec.Struct, frozen=True, kw_only=True):

@@ -26,6 +26,7 @@ from titan.fsm.state import lookups
 from titan.fsm.state.model import State
 from titan.fsm.state.triggers import Happened, Trigger
 from titan.spec.dates import problem_of as problem_of_date
+from titan.spec.model import TriggerSpec
 from titan.spec.namespaces import in_address, plain
 from titan.spec.stores import redacted
 from titan.spec.triggers import (
@@ -36,6 +37,7 @@ from titan.spec.triggers import (
     STARTED,
     WEBHOOK,
     Event,
+    Verdict,
     judge,
     why_not,
 )
@@ -92,17 +94,22 @@ def list_triggers(state: State, query: ListTriggers) -> list[TriggerView]:
 
 def get_trigger(state: State, query: GetTrigger) -> TriggerView:
     """Answers `GetTrigger`."""
-    return trigger_view(state, _known(state, query.name), with_events=True)
+    return trigger_view(state, known_trigger(state, query.name), with_events=True)
 
 
-def try_trigger(state: State, query: TryTrigger) -> TrialView:
-    """Answers `TryTrigger`."""
-    trigger = _known(state, query.name)
+def trial_verdict(spec: TriggerSpec, query: TryTrigger) -> Verdict:
+    """Judge a sample event. This grows with the event, and needs no state."""
     try:
         event = Event(typed_json(query.event), query.kind)
     except ValueError as error:
         raise UserError(f"the event {error}") from None
-    found = judge(trigger.spec, event)
+    return judge(spec, event)
+
+
+def try_trigger(state: State, query: TryTrigger, *, found: Verdict | None = None) -> TrialView:
+    """Answers `TryTrigger`. `found` is the `trial_verdict`, if the caller has it."""
+    trigger = known_trigger(state, query.name)
+    found = found or trial_verdict(trigger.spec, query)
     outcome, why = found.outcome, found.why
     if outcome == STARTED:
         version = pipelines.find_version(state, trigger.pipeline, 0)
@@ -141,7 +148,7 @@ def try_upstream(state: State, query: TryUpstream) -> list[Missing]:
     return calendars.missing_on_trial(state, trigger, query.date, clock=clock)
 
 
-def _known(state: State, name: str) -> Trigger:
+def known_trigger(state: State, name: str) -> Trigger:
     trigger = state.triggers.get(name)
     if trigger is None:
         raise NotFound(f"unknown trigger '{name}'")

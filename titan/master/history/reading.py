@@ -6,6 +6,7 @@ are read in slices, during which they may progress.
 
 from __future__ import annotations
 
+import asyncio
 import heapq
 import sys
 from bisect import insort
@@ -46,6 +47,7 @@ from titan.api.schedules import GetScheduledRuns
 from titan.api.services import GetService, GetServiceStatus, ListServiceRevisions
 from titan.api.states import JobState
 from titan.api.tasks import FailureGroup, GetTask, ListTasks, TaskView
+from titan.api.triggers import TrialView, TryTrigger
 from titan.api.workers import ListWorkers, WorkerView
 from titan.errors import Expired, NotFound, TitanError, Unavailable
 from titan.fsm.activity import tasks
@@ -73,6 +75,7 @@ from titan.fsm.rules.task_names import TaskName, resolve, task_of
 from titan.fsm.state.lookups import joined
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.packed import whole_runs
+from titan.fsm.triggers.views import known_trigger, trial_verdict, try_trigger
 from titan.ids import DEFAULT_NAMESPACE, Digest, JobId, RunId, strip_v1_prefix
 from titan.master.history import audit, deleted, index, repair_batches
 from titan.master.history.failed_inputs import Advice, advice_for
@@ -291,6 +294,11 @@ class Reading:
             await self.include(run)
             return self.read(query)
         return await _ACROSS_RUNS[type(query)](self, query)
+
+    async def _try_trigger(self, query: TryTrigger) -> TrialView:
+        spec = known_trigger(self.state, query.name).spec
+        found = await asyncio.to_thread(trial_verdict, spec, query)
+        return try_trigger(self.state, query, found=found)
 
     async def _in_slices(self, query: Query) -> Any:
         if type(query) in SCANS:
@@ -944,6 +952,7 @@ class Reading:
 
 _Methods = dict[type[Query], Callable[[Reading, Any], Awaitable[Any]]]
 _SLICED: Final[_Methods] = {
+    TryTrigger: Reading._try_trigger,
     ListRuns: Reading._list,
     SearchRuns: Reading._search,
     GetPipelineHistory: Reading._history,

@@ -38,6 +38,7 @@ from titan.master.access.gateway import Gateway
 from titan.master.access.identities import Identities
 from titan.master.discovery.routes import all_routes
 from titan.master.history.reading import Reading
+from titan.master.http.bodies import Bodies
 from titan.master.http.folds import Folds
 from titan.master.http.hook_limits import HookLimits
 from titan.master.keys.secrets import Secrets
@@ -104,6 +105,7 @@ class Api:
         self.sign_ins = sign_ins
         self.pulse = reads.pulse
         self.hooks = HookLimits()
+        self.bodies = Bodies()
         self.folds = Folds()
         self._overviews = SharedAnswers[tuple[Any, str, str]]()
         self.feed = Feed(gateway.replica)

@@ -17,7 +17,7 @@ from titan.errors import UserError
 from titan.fsm.dates.needs import schedules_of
 from titan.fsm.pipelines.starting import why_not_prepared
 from titan.ids import new_run_id
-from titan.limits import LIST_PAGE_MAX
+from titan.limits import HTTP_DECLARATION_VALUES_MAX, LIST_PAGE_MAX
 from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint
 from titan.master.requests.writes import dated
@@ -130,5 +130,5 @@ async def _times(api: Api, pipeline: str, asked: Gaps) -> dict[str, list[Schedul
 
 ENDPOINTS: Final = (
     Endpoint("POST", "/api/v1/pipelines/{name}/backfill", Can.START_RUNS, backfill,
-             "Backfill a pipeline", Filled, body=Gaps),
+             "Backfill a pipeline", Filled, body=Gaps, values_max=HTTP_DECLARATION_VALUES_MAX),
 )  # fmt: skip

@@ -6,9 +6,11 @@ The router and the OpenAPI document are both made from these rows, so that neith
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import functools
 import json
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+import re
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from typing import Any, Final, Generic, Literal, NamedTuple, TypeVar
 from urllib.parse import unquote_to_bytes
 
@@ -17,15 +19,23 @@ from aiohttp import web
 
 from titan.api.paging import first_part
 from titan.api.rules import Can
-from titan.errors import LimitExceeded, UserError
+from titan.errors import UserError
 from titan.files.text_files import NotText, text_of
-from titan.limits import HTTP_BODY_BYTES_MAX, HTTP_BODY_S, HTTP_PAGE_BYTES_MAX
+from titan.limits import (
+    HTTP_BODY_BYTES_MAX,
+    HTTP_BODY_VALUES_MAX,
+    HTTP_CALL_BYTES_MAX,
+    HTTP_PAGE_BYTES_MAX,
+)
+from titan.master.http import bodies
 from titan.master.http.api import Api
+from titan.master.process.slices import in_turns
 from titan.spec.namespaces import PARAMETER
 
 T = TypeVar("T")
 PUBLIC: Final = None  # the permission of an endpoint that needs no authentication
-ASIDE_BYTES: Final = 64 * 1024  # a body that is larger is read beside the loop, which serves others
+_ORDER_MARKS: Final = (b"\xef\xbb", b"\xff\xfe", b"\xfe\xff")
+_CONTAINER: Final = re.compile(rb"[ \t\r\n]*(?=[\[{])")
 _INT_MIN, _INT_MAX = -(2**63), 2**64 - 1  # what travels between masters, and lies on disk
 _EXACT_MAX: Final = 2**53  # above it a fraction may have been another whole number
 
@@ -37,6 +47,7 @@ class Call(NamedTuple):
     path: dict[str, str]
     query: Any  # an instance of the endpoint's `query`
     body: Any  # an instance of the endpoint's `body`
+    raw: bytes | bytearray = b""  # the body as it came
 
     @property
     def idempotency_key(self) -> str:
@@ -48,6 +59,16 @@ class Call(NamedTuple):
         """The fields of the body that are neither null nor left out, if they default to None."""
         fields = msgspec.structs.asdict(self.body)
         return {name: one for name, one in fields.items() if one is not None}
+
+    async def compute(self, work: Callable[[], T]) -> T:
+        """Do work that grows with the body, in a thread if that is large."""
+        return await asyncio.to_thread(work) if len(self.raw) > bodies.SMALL_BYTES else work()
+
+
+class Waiting(NamedTuple):
+    """A handler returns this to wait for its response after the body has been released."""
+
+    respond: Callable[[], Awaitable[web.StreamResponse]]
 
 
 Serve = Callable[[Api, Call], Awaitable[Any]]
@@ -102,7 +123,7 @@ class Endpoint(NamedTuple):
     role_in: Literal["requested", "any", "default"] = "requested"  # whose namespace role counts
     in_outage: bool = False  # also served while this master's state is not current
     is_for_calls: bool = False  # also open to tokens that may only call tasks; it checks which
-    bytes_max: int = HTTP_BODY_BYTES_MAX  # of its body
+    values_max: int = HTTP_BODY_VALUES_MAX  # of its body
 
     @property
     def changes(self) -> bool:
@@ -110,7 +131,8 @@ class Endpoint(NamedTuple):
         return self.method not in ("GET", "HEAD")
 
 
-async def take(endpoint: Endpoint, request: web.Request) -> Call:
+@contextlib.asynccontextmanager
+async def take(api: Api, endpoint: Endpoint, request: web.Request) -> AsyncIterator[Call]:
     """The request in the endpoint's own types. Raises `UserError` that names the field."""
     _check_text(request)
     given = _given(request, endpoint.query)
@@ -122,13 +144,15 @@ async def take(endpoint: Endpoint, request: web.Request) -> Call:
         )
     query = _convert(given, endpoint.query, where="query string")
     path = dict(request.match_info)
-    if endpoint.body is not None:
-        body = await _body(request, kind=endpoint.body, bytes_max=endpoint.bytes_max)
-        return Call(request, path, query, body)
     # An ignored field could have narrowed the change. A webhook needs no permission, and reads its own.
-    if endpoint.changes and endpoint.permission:
-        await _body(request, kind=NoBody, bytes_max=endpoint.bytes_max)
-    return Call(request, path, query, None)
+    if endpoint.body is None and not (endpoint.changes and endpoint.permission):
+        yield Call(request, path, query, None)
+        return
+    is_call = endpoint.is_for_calls and getattr(query, "wait", None) is not None
+    bytes_max = HTTP_CALL_BYTES_MAX if is_call else HTTP_BODY_BYTES_MAX
+    async with api.bodies.read(request, bytes_max=bytes_max) as raw:
+        body = await _body(raw, endpoint=endpoint, is_call=is_call)
+        yield Call(request, path, query, endpoint.body and body, raw)
 
 
 def _check_text(request: web.Request) -> None:
@@ -167,55 +191,47 @@ def _convert(value: Any, kind: Any, *, where: str) -> Any:
     return found
 
 
-def _end_after_answer(request: web.Request) -> None:
-    """Close the connection then: where the next request would begin is not known."""
-    request.content.feed_eof()
-    request.protocol.close()
-
-
-async def _body(request: web.Request, *, kind: Any, bytes_max: int) -> Any:
-    raw = await _read(request, bytes_max=bytes_max) if request.body_exists else b""
-    decode = functools.partial(_decode_json, raw, kind)
-    return await asyncio.to_thread(decode) if len(raw) > ASIDE_BYTES else decode()
-
-
-async def _read(request: web.Request, *, bytes_max: int) -> bytes:
-    is_usual = bytes_max == HTTP_BODY_BYTES_MAX
-    try:
-        async with asyncio.timeout(HTTP_BODY_S):
-            return await (request if is_usual else request.clone(client_max_size=bytes_max)).read()
-    except TimeoutError:
-        _end_after_answer(request)
-        raise UserError(f"the request body was not received within {HTTP_BODY_S:.0f} s") from None
-    except web.HTTPRequestEntityTooLarge:
-        raise LimitExceeded(
-            f"the body is larger than {bytes_max} bytes ({bytes_max >> 20} MiB)",
-            hint="deploy a large project with `titan run` or the SDK" if is_usual else "",
-        ) from None
-    except web.RequestPayloadError:
-        _end_after_answer(request)
-        encoding = request.headers.get("Content-Encoding", "")
-        raise UserError(f"the body does not match its Content-Encoding {encoding[:50]!r}") from None
-
-
 # --- JSON bodies ----------------------------------------------------------------------------------
 
 
+async def _body(raw: bytes | bytearray, *, endpoint: Endpoint, is_call: bool) -> Any:
+    """The large lists and objects among a call's `parameters` stay `msgspec.Raw`."""
+    kind, cut = endpoint.body or NoBody, dict[bytes, memoryview]()
+    try:
+        if len(raw) <= bodies.SMALL_BYTES:
+            return _decode_json(bytes(raw), kind)
+        if raw.startswith(_ORDER_MARKS):
+            raw = await asyncio.to_thread(lambda: text_of(bytes(raw)).encode())
+        if is_call:
+            raw, cut = await in_turns(bodies.cut_arguments(memoryview(raw)), per_turn=1)
+            bodies.check_size(raw, bytes_max=HTTP_BODY_BYTES_MAX)
+        raw = bytes(raw)
+        await in_turns(bodies.check_values(raw, values_max=endpoint.values_max), per_turn=1)
+        body = await asyncio.to_thread(_decode_json, raw, kind)
+        for key, value in cut.items():
+            body.parameters[msgspec.json.decode(key)] = await asyncio.to_thread(_argument, value)
+    except (msgspec.DecodeError, NotText, UnicodeError, RecursionError) as error:
+        raise UserError(f"body: {error}") from None
+    return body
+
+
+def _argument(value: memoryview) -> Any:
+    space = _CONTAINER.match(value)
+    return msgspec.Raw(value[space.end() :]) if space else msgspec.json.decode(value)
+
+
 def _decode_json(raw: bytes, kind: Any) -> Any:
-    """The body as a `kind`. Raises `UserError` that names the place.
+    """The body as a `kind`. An error names the place.
 
     It accepts what means the same (a byte order mark, 1000.0 for 1000), and refuses a repeated name,
     because one value would be lost.
     """
+    raw = text_of(raw).encode() or b"{}"
+    _refuse_repeats(raw)
     try:
-        raw = text_of(raw).encode() or b"{}"
-        _refuse_repeats(raw)
-        try:
-            value = msgspec.json.decode(raw, type=kind)
-        except msgspec.ValidationError:
-            value = _with_whole_numbers(raw, kind)
-    except (msgspec.DecodeError, NotText, UnicodeError, RecursionError) as error:
-        raise UserError(f"body: {error}") from None
+        value = msgspec.json.decode(raw, type=kind)
+    except msgspec.ValidationError:
+        value = _with_whole_numbers(raw, kind)
     _check_range(value, where="body")
     return value
 

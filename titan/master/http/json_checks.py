@@ -10,6 +10,8 @@ import operator
 from collections.abc import Iterator
 from typing import Any, Final
 
+import msgspec
+
 from titan.limits import CHECKED_VALUES_MAX, NAME_CHARS_MAX
 from titan.spec.task_signature import REF, Schema, why_not_format
 from titan.spec.values import kind_of
@@ -30,6 +32,13 @@ _BOUNDS: Final = {
     "exclusiveMaximum": (operator.lt, "less than"),
 }
 _SIZED: Final[dict[type, str]] = {list: "Items", str: "Length"}
+
+
+def emptied(value: Any) -> Any:
+    """Return an empty list or object for one that was too large to decode, and any other value as it is."""
+    if type(value) is not msgspec.Raw:
+        return value
+    return [] if memoryview(value)[0] == ord("[") else {}
 
 
 class SchemaCheck:
@@ -56,11 +65,13 @@ class SchemaCheck:
             return
         schema = self._known.get(schema.get("$ref", ""), schema)
         if options := schema.get("anyOf") or schema.get("oneOf"):
-            fitting = [one for one in options if self._has_type(value, one)] or options
+            fitting = [one for one in options if self._has_type(emptied(value), one)] or options
             if all(found := [self.first_problem(value, one, place) for one in fitting]):
                 yield found[0]
-        elif not self._has_type(value, schema):
-            yield f"{place} must be a JSON {schema['type']}, not {kind_of(value)}"
+        elif not self._has_type(emptied(value), schema):
+            yield f"{place} must be a JSON {schema['type']}, not {kind_of(emptied(value))}"
+        elif type(value) is msgspec.Raw:
+            return
         elif why := self._why_not_itself(value, schema):
             yield f"{place} {why}"
         elif isinstance(value, dict):

@@ -24,6 +24,7 @@ from titan.api.rules import Can
 from titan.errors import UserError
 from titan.files.text_files import text_of
 from titan.ids import RunId
+from titan.limits import HTTP_DECLARATION_VALUES_MAX
 from titan.master.http.api import Api
 from titan.master.http.declarations import jobs_to_add
 from titan.master.http.derived import reads
@@ -74,7 +75,7 @@ async def edit_run(api: Api, call: Call) -> Revised:
     asked: Changes = call.body
     edits = asked.edits
     if any(isinstance(one, Add | UseCode) and one.jobs for one in edits):
-        edits = await asyncio.to_thread(_with_defaults, edits, body=await call.request.read())
+        edits = await asyncio.to_thread(_with_defaults, edits, body=bytes(call.raw))
     if asked.yaml:
         edits += (
             Add(jobs=await jobs_to_add(api, RunId(call.path["run"]), Draft(yaml=asked.yaml))),
@@ -132,7 +133,7 @@ async def get_graph(api: Api, call: Call) -> GraphView:
 _RUN: Final = "/api/v1/runs/{run}"
 ENDPOINTS: Final = (
     Endpoint("POST", f"{_RUN}/changes", MutateRun.rules.permission, edit_run, "Edit a run", Revised,
-             body=Changes),
+             body=Changes, values_max=HTTP_DECLARATION_VALUES_MAX),
     reads(f"{_RUN}/changes", ListRevisions, "List a run's revisions", list[RevisionView],
           ReadQuery),
     Endpoint("GET", f"{_RUN}/graph", Can.VIEW, get_graph, "Get a run's graph", GraphView, GraphQuery),

@@ -8,7 +8,6 @@ from __future__ import annotations
 from typing import Any, Final
 
 import msgspec
-from aiohttp import web
 
 from titan.api.pipelines import (
     DeletePipeline,
@@ -22,10 +21,10 @@ from titan.errors import AccessDenied, UserError
 from titan.fsm.cluster.definition_plan import plan
 from titan.fsm.pipelines.starters import starter_warnings
 from titan.ids import RunId, is_run_id, new_run_id
-from titan.limits import HTTP_CALL_BYTES_MAX, LIST_PAGE_MAX
+from titan.limits import LIST_PAGE_MAX
 from titan.master.http.api import Api
 from titan.master.http.derived import reads
-from titan.master.http.endpoint import Call, Endpoint, Page
+from titan.master.http.endpoint import Call, Endpoint, Page, Waiting
 from titan.master.http.task_calls import WaitQuery, call_task
 from titan.master.http.task_results import Started
 from titan.spec.inputs import scalars
@@ -88,7 +87,7 @@ async def list_pipelines(api: Api, call: Call) -> Page[PipelineView]:
     return Page(items, cursor)
 
 
-async def start(api: Api, call: Call) -> Started | web.StreamResponse:
+async def start(api: Api, call: Call) -> Started | Waiting:
     """A run of it. With an `Idempotency-Key` a repeat answers the same run."""
     asked: Start = call.body
     if asked.run and not is_run_id(asked.run):
@@ -135,7 +134,7 @@ ENDPOINTS: Final = (
              Page[PipelineView], PipelinesQuery),
     reads(_PIPELINE, GetPipeline, "Get a saved pipeline", PipelineView, VersionQuery),
     Endpoint("POST", f"{_PIPELINE}/runs", Can.START_RUNS, start, "Run a saved pipeline", Started,
-             WaitQuery, body=Start, is_for_calls=True, bytes_max=HTTP_CALL_BYTES_MAX),
+             WaitQuery, body=Start, is_for_calls=True),
     Endpoint("DELETE", _PIPELINE, DeletePipeline.rules.permission, delete, "Delete a saved pipeline",
              Deleted, WhichQuery),
 )  # fmt: skip

@@ -20,9 +20,10 @@ from titan.api.schedules import StopBackfill
 from titan.errors import UserError
 from titan.fsm.kernel.outcomes import Applied, Outcome
 from titan.ids import RunId
-from titan.limits import REPAIR_RUNS_MAX
+from titan.limits import REPAIR_RUNS_MAX, REPAIR_WRITES_AT_ONCE
 from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint
+from titan.master.process.slices import in_slices
 
 
 class RepairRequest(repairs.Repair, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -69,7 +70,10 @@ async def repair(api: Api, call: Call) -> RepairView:
         repairer.write = write
     view = await repairer.finish(plan)
     await api.catch_up()
-    outcomes = {run: api.recall(**named(run)) for run in parts or request.runs[:REPAIR_RUNS_MAX]}
+    outcomes: dict[RunId, Outcome | None] = {}
+    named_runs = parts or request.runs[:REPAIR_RUNS_MAX]
+    async for runs in in_slices(named_runs, size=REPAIR_WRITES_AT_ONCE):
+        outcomes |= {run: api.recall(**named(run)) for run in runs}
     return _completed(view, outcomes)
 
 

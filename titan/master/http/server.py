@@ -15,15 +15,15 @@ import msgspec
 from aiohttp import web
 
 from titan.config import join_address, split_address
-from titan.limits import HTTP_BODY_BYTES_MAX
 from titan.master.access.admission import Priority
 from titan.master.access.identities import namespace_asked
 from titan.master.access.local_users import LocalUsers
 from titan.master.http import sso
 from titan.master.http.api import Api
+from titan.master.http.bodies import SMALL_BYTES
 from titan.master.http.dashboard import Pages
 from titan.master.http.downloads import HeadersSent
-from titan.master.http.endpoint import Call, Endpoint, take
+from titan.master.http.endpoint import Call, Endpoint, Waiting, take
 from titan.master.http.guard import Guard, json_response, who_asks
 from titan.master.http.health import Operations, despite_outage
 from titan.master.http.openapi import document
@@ -88,11 +88,13 @@ class Http:
         )
         self._api.headers = guard.headers
         self._api.public = self._public
-        app = web.Application(middlewares=[guard.middleware], client_max_size=HTTP_BODY_BYTES_MAX)
+        app = web.Application(middlewares=[guard.middleware])
         app.add_routes([web.get(served.ROUTE, self._installer.serve), *self._routes("")])
         if below := self._public.path:  # of a proxy that passes its path on, too
             app.add_routes([web.get(below, _into_folder), *self._routes(below)])
-        self._runner = web.AppRunner(app, access_log=None, shutdown_timeout=CLOSE_TIMEOUT_S)
+        self._runner = web.AppRunner(
+            app, access_log=None, read_bufsize=SMALL_BYTES, shutdown_timeout=CLOSE_TIMEOUT_S
+        )
         await self._runner.setup()
         server = self._server = await self._listen(self._runner.server, bound)
         host, _ = split_address(self._address)
@@ -165,17 +167,26 @@ async def _into_folder(request: web.Request) -> web.Response:
 
 def _route(api: Api, endpoint: Endpoint, *, below: str = "") -> web.RouteDef:
     async def serve(request: web.Request) -> web.StreamResponse:
+        answer = await handle(request)
+        return await answer.respond() if isinstance(answer, Waiting) else answer
+
+    async def handle(request: web.Request) -> web.StreamResponse | Waiting:
         mine = await _admitted(api, endpoint, request)
         if not (endpoint.changes or endpoint.in_outage):  # Writes wait in the gateway.
             await api.gateway.admission.wait(Priority.READ)
-        call = await take(endpoint, request)
+        async with take(api, endpoint, request) as call:
+            return await answer_to(mine, call)
+
+    async def answer_to(mine: Api, call: Call) -> web.StreamResponse | Waiting:
+        request, what = call.request, 0
+        if endpoint.changes and call.idempotency_key:
+            what = await call.compute(functools.partial(_fingerprint, endpoint, call))
         if getattr(call.query, "consistent", False):
             await api.catch_up()
         if api.gateway.replica.is_applying and not endpoint.in_outage:
             await api.gateway.replica.wait_whole()
             mine = await _admitted(api, endpoint, request)  # The entry may have changed rights.
         if endpoint.changes:
-            what = _fingerprint(endpoint, call) if call.idempotency_key else 0
             trace = request.headers.get(traceparent.VARIABLE, "")
             mine = mine.asked_by(who_asks(request), what=what, by=mine.caller, trace=trace)
         run = call.path.get("run") or getattr(call.query, "run", "")
@@ -189,6 +200,8 @@ def _route(api: Api, endpoint: Endpoint, *, below: str = "") -> web.RouteDef:
                 answer = await mine.history.with_run(run, lambda: endpoint.serve(mine, call))
         except HeadersSent as sent:
             return sent.response
+        if isinstance(answer, Waiting):
+            return answer
         if isinstance(answer, web.StreamResponse):
             return answer if answer.prepared else _with_gap(mine, answer)
         response = json_response(answer, status=endpoint.status)

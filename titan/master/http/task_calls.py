@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import asyncio
 import hashlib
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from functools import partial
-from typing import Annotated, Any, Final, TypeVar
+from typing import Annotated, Any, Final
 
 import msgspec
 from aiohttp import web
@@ -23,15 +22,13 @@ from titan.ids import RunId, run_id_of
 from titan.limits import HTTP_CALL_WAIT_S_MAX
 from titan.master.http import submitting
 from titan.master.http.api import Api, KeyReused
-from titan.master.http.endpoint import ASIDE_BYTES, Call, Endpoint, whole_numbers
+from titan.master.http.endpoint import Call, Endpoint, Waiting, whole_numbers
 from titan.master.http.task_results import CallAnswer, Started
 from titan.master.http.task_schemas import checked_arguments, description
 from titan.project.bundle import Bundle
 from titan.spec.labels import SUBMISSION_LABEL
 from titan.spec.model import BlobRef
 from titan.spec.scopes import CALL, covers, may_only_call, scopes_in
-
-T = TypeVar("T")
 
 
 class WaitQuery(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -42,7 +39,7 @@ class WaitQuery(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 async def call_task(
     api: Api, call: Call, command: SubmitSaved, arguments: Mapping[str, Any]
-) -> web.StreamResponse:
+) -> Waiting:
     """Start the call, unless its idempotency key has one, and wait for it."""
     name, key = command.name, call.idempotency_key
     if call.body.run:
@@ -50,7 +47,7 @@ async def call_task(
     await api.catch_up()  # the signature must be that of the last deploy
     version = _task(api, name, number=command.version)
     command = replace(command, is_call=True)
-    work = await _computed(call, partial(_digest_of, call.body)) if key else ""
+    work = await call.compute(partial(_digest_of, call.body)) if key else ""
     if key:
         command = replace(
             command,
@@ -58,7 +55,7 @@ async def call_task(
             labels={**command.labels, SUBMISSION_LABEL: work},
         )
     if not key or await _find(api, command.run) is None:
-        checked = await _computed(call, partial(checked_arguments, version, arguments))
+        checked = await call.compute(partial(checked_arguments, version, arguments))
         if isinstance(checked, Bundle):
             blob = BlobRef(await submitting.store(api, checked), checked.size)
             await api.write(replace(command, arguments=blob))
@@ -71,13 +68,7 @@ async def call_task(
             "this Idempotency-Key was used for a different call",
             hint="use a new key for each call, and reuse it only for retries",
         )
-    return await CallAnswer(api, call.request, name=name, run=run, wait_s=call.query.wait).send()
-
-
-async def _computed(call: Call, work: Callable[[], T]) -> T:
-    return (
-        await asyncio.to_thread(work) if call.request.content.total_bytes > ASIDE_BYTES else work()
-    )
+    return Waiting(CallAnswer(api, call.request, name=name, run=run, wait_s=call.query.wait).send)
 
 
 def _digest_of(body: Any) -> str:

@@ -36,6 +36,7 @@ from titan.limits import (
 )
 from titan.master.http import stream, submitting
 from titan.master.http.api import Api
+from titan.master.http.bodies import items_in
 from titan.master.http.guard import json_response, refusal_of, refused
 from titan.master.http.task_schemas import path_of
 from titan.master.process.slices import in_slices
@@ -271,10 +272,12 @@ class CallAnswer:
         if view.state == JobState.COMPLETED.value and await self._send_lines(view, response):
             return stream.Message("end", self._status(view))
         result = await self._result(view)
-        if not bytes(result).startswith(b"["):
+        if not (text := bytes(result)).startswith(b"["):
             return stream.Message("end", self._status(view, result))
-        items = msgspec.json.decode(result, type=list[msgspec.Raw])[self._sent :]
-        await self._send_items([(bytes(one), _ONLY_ANSWER) for one in items], response)
+        count = 0
+        for items in items_in(text):
+            unsent, count = items[max(0, self._sent - count) :], count + len(items)
+            await self._send_items([(one, _ONLY_ANSWER) for one in unsent], response)
         return stream.Message("end", self._status(view))
 
     async def _send_lines(self, view: ResultView, response: web.StreamResponse) -> bool:

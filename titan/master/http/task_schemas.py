@@ -10,13 +10,13 @@ from urllib.parse import quote
 
 import msgspec
 
-from titan.errors import InvalidSpec
+from titan.errors import InvalidSpec, UserError
 from titan.fsm.runs.submit import why_not_parameters
 from titan.fsm.state.records import PipelineVersion
 from titan.ids import Digest
-from titan.limits import HTTP_CALL_WAIT_S_MAX, JOB_SPEC_BYTES_MAX, PROBLEMS_MAX
+from titan.limits import CHECKED_BYTES_MAX, HTTP_CALL_WAIT_S_MAX, JOB_SPEC_BYTES_MAX, PROBLEMS_MAX
 from titan.master.http.guard import CHANGE_HEADER, Refusal
-from titan.master.http.json_checks import SchemaCheck
+from titan.master.http.json_checks import SchemaCheck, emptied
 from titan.project.bundle import Bundle
 from titan.spec.inputs import fill
 from titan.spec.model import JSON_TYPES, Input, Scalar
@@ -47,14 +47,21 @@ def checked_arguments(
     signature, inputs = read_signature(version.signature), version.inputs
     declared = {name: one for name, one in given.items() if name in inputs}
     problems = (_why_not(signature, inputs[name], name, one) for name, one in declared.items())
-    wrong, found = list(filter(None, problems)), dict(given)
+    wrong, found = list(filter(None, problems)), {name: emptied(one) for name, one in given.items()}
     for name, value in declared.items():
         if value is not None and (name in signature.structured or inputs[name].type in JSON_TYPES):
-            found[name] = msgspec.json.encode(value).decode()
+            found[name] = msgspec.json.encode(emptied(value)).decode()
     filled, unfit = fill(inputs, found)
     if wrong := wrong or unfit:
         more = [f"and {len(wrong) - PROBLEMS_MAX} more"] * (len(wrong) > PROBLEMS_MAX)
         raise InvalidSpec(problems=(*wrong[:PROBLEMS_MAX], *more))
+    try:
+        texts = {
+            name: str(one, "utf-8") for name, one in declared.items() if type(one) is msgspec.Raw
+        }
+    except UnicodeDecodeError:
+        raise UserError("body: is not UTF-8 text") from None
+    found, filled = found | texts, filled | texts
     nulls = {name: None for name, one in found.items() if one is None and filled[name] is not None}
     data = msgspec.msgpack.encode(
         {
@@ -83,8 +90,9 @@ def _why_not(signature: TaskSignature, wanted: Input, name: str, value: Any) -> 
         return ""
     schema, kinds = _SCALARS[wanted.type]
     if type(value) not in kinds:
-        return f"{name} must be a JSON {schema['type']}, not {kind_of(value)}"
-    why = why_not_format(value, signature.formats.get(name, "")) if type(value) is str else ""
+        return f"{name} must be a JSON {schema['type']}, not {kind_of(emptied(value))}"
+    is_checked = type(value) is str and len(value) <= CHECKED_BYTES_MAX
+    why = why_not_format(value, signature.formats.get(name, "")) if is_checked else ""
     return why and f"{name} {why}"
 
 

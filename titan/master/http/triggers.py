@@ -19,7 +19,7 @@ from titan.api.triggers import (
     TryTrigger,
 )
 from titan.errors import InvalidSpec
-from titan.limits import LIST_PAGE_MAX
+from titan.limits import HTTP_DECLARATION_VALUES_MAX, LIST_PAGE_MAX
 from titan.master.http.api import Api
 from titan.master.http.derived import reads
 from titan.master.http.endpoint import Call, ChangeReason, Endpoint, Page, ReadQuery
@@ -73,7 +73,8 @@ async def try_trigger(api: Api, call: Call) -> TrialView:
     """What an event would lead to; nothing happens."""
     trial: Trial = call.body
     event = msgspec.json.encode(trial.event)
-    found: TrialView = api.read(TryTrigger(name=call.path["name"], event=event, kind=trial.kind))
+    query = TryTrigger(name=call.path["name"], event=event, kind=trial.kind)
+    found: TrialView = await api.history.answer(query)
     return found
 
 
@@ -126,7 +127,7 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
     Endpoint("POST", f"{_ONE}/resume", Can.SAVE_PIPELINES, resume, "Resume a trigger", Effect,
              body=ChangeReason),
     Endpoint("POST", f"{_ONE}/test", Can.VIEW, try_trigger, "Test a trigger with a sample event", TrialView,
-             body=Trial),
+             body=Trial, values_max=HTTP_DECLARATION_VALUES_MAX),
     Endpoint("PUT", _OF_PIPELINE, Can.SAVE_PIPELINES, set_triggers, "Set a pipeline's triggers",
              Names, body=Wanted),
 )  # fmt: skip

@@ -505,9 +505,15 @@ Clients and HTTP:
   STREAMS_PER_MASTER_MAX: HTTP streams per master
   HTTP_CONNECTIONS_MAX: HTTP connections per master
   HTTP_BODY_BYTES_MAX: Request body
+  HTTP_BODY_VALUES_MAX: Keys and values in a request body, apart from the large arguments of a call
+  HTTP_DECLARATION_VALUES_MAX: Keys and values in the changes of a run, the backfill of a pipeline or a sample event
+  HTTP_BODIES_BYTES_MAX: Request bodies in a master's memory. Further uploads wait
+  HTTP_BODIES_BEYOND_MAX: Uploads that go on while that memory is full
+  QUERY_ITEMS_MAX: Labels, namespaces or runs that one query names
   HTTP_CALL_WAIT_S_MAX: Wait of one HTTP request for the result of a task
   HTTP_CALL_BYTES_MAX: JSON of the arguments, the result or one streamed item of a task that is called over HTTP
   HTTP_WAITING_PERCENT: Share of the HTTP connections that may wait for tasks. Further callers get status 202 at once
+  CHECKED_BYTES_MAX: Arguments of an HTTP call that a master checks. Of larger ones it checks only the JSON type
   CHECKED_VALUES_MAX: Values inside one argument of an HTTP call that a master checks. The worker checks the rest
   SETUP_CHECK_START_S: Time that a deploy waits for a worker to check a task's `setup`
   SIGNATURE_BYTES_MAX: JSON schemas of a saved task; larger ones are left out of its OpenAPI description
