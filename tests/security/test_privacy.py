@@ -52,6 +52,8 @@ ROWS: Final = {
     "secret": "Secrets",
     "key": "Private keys",
     "credentials": "Credential files",
+    "private": "Files that only their owner may read",
+    "printed": "Sealed credentials that a job prints or raises",
     "dotenv": "`.env` files",
     "env_file": "Values of `env_file`",
 }
@@ -61,7 +63,8 @@ M: Final = {name: MARKERS[row] for name, row in ROWS.items()}
 # Results are reversed in the source, so that only the stored values have their markers.
 PROJECT: Final = {
     "pyproject.toml": "[tool.titan]\n",
-    ".env": f"DATABASE_PASSWORD={M['dotenv']}\n",
+    ".env": f"DATABASE_PASSWORD={M['dotenv']}\nURL=pg://shop:{M['printed']}@db\n",
+    "token.json": f'{{"value": "{M["private"]}"}}',
     ".aws/credentials": f"[default]\naws_secret_access_key = {M['credentials']}\n",
     "deploy_key": f"-----BEGIN OPENSSH PRIVATE KEY-----\n{M['key']}\n-----END OPENSSH PRIVATE KEY-----\n",
     "production.txt": f"PAYMENT_KEY={M['env_file']}\n",
@@ -77,6 +80,8 @@ jobs:
       grep -q PASSWORD .env
       echo load is ready
       echo "$TOKEN" > $TITAN_OUTPUT
+  - id: dump
+    command: grep URL .env >&2; false
   - id: report
     file: report.py
     secrets: [TOKEN]
@@ -172,6 +177,7 @@ def write_project(folder: Path) -> Path:
     for name, text in PROJECT.items():
         (folder / name).parent.mkdir(exist_ok=True)
         (folder / name).write_text(text)
+    (folder / "token.json").chmod(0o600)
     return folder
 
 

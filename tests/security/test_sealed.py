@@ -51,7 +51,7 @@ def write(folder, files):
 @pytest.fixture
 def project(tmp_path):
     files = {name: text for name, (text, _) in EXPECTED.items()}
-    files |= {".aws/credentials": "marker-aws", "deploy.pem": KEY, "notes.txt": "own"}
+    files |= {".aws/credentials": "marker-aws", "deploy.pem": KEY, "notes.txt": "marker-own"}
     folder = write(tmp_path / "project", files | {"show.py": SHOW, "p.yaml": PIPELINE})
     (folder / "notes.txt").chmod(0o600)
     return folder
@@ -103,7 +103,7 @@ async def test_private_files_reach_only_the_job(secure_run_as, project, tmp_path
         value, files = await seen(ann, run)
     assert value == "marker-pg"
     assert {name: files.get(name) for name in EXPECTED} == EXPECTED
-    assert files["notes.txt"] == ["own", 0o600]
+    assert files["notes.txt"] == ["marker-own", 0o600]
     assert not {".aws/credentials", "deploy.pem"} & set(files)
 
     code, _, err = await secure.titan("bob", "checkout", run.id, "show", "copy", cwd=tmp_path)
@@ -113,7 +113,7 @@ async def test_private_files_reach_only_the_job(secure_run_as, project, tmp_path
     assert markers_in(tmp_path / "copy") == markers_in(secure.folder / "master") == []
     source = await http(secure, "GET", f"/runs/{run.id}/source")
     assert "marker-" not in json.dumps(source)
-    assert source["left_out"] == [".env", "config/vars"]
+    assert source["left_out"] == [".env", "config/vars", "notes.txt"]
 
     edit = {"yaml": PIPELINE, "base": source["base"], "files": {"new.env": "B=marker-new"}}
     edited = await http(secure, "POST", "/runs", json=edit)

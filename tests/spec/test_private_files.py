@@ -2,6 +2,7 @@
 
 import base64
 import json
+import os
 import subprocess
 
 import pytest
@@ -22,6 +23,7 @@ from titan.project.bundle import bundle_files, bundle_project
 from titan.project.named_files import sent_from_home
 from titan.project.watch import ProjectWatch
 from titan.security.sealing import key_for, seal, unseal
+from titan.spec.sealed_credentials import credentials_in
 
 KEY = "-----BEGIN RSA PRIVATE KEY-----\nabc\n"
 WHOLE_KEY = "-----BEGIN PRIVATE KEY-----\n" + "MIIE" * 16 + "\n-----END PRIVATE KEY-----\n"
@@ -148,6 +150,71 @@ def test_ten_credentials_are_all_named(tmp_path, stat_indexes, caplog):
     files = {f"{number}.pem": KEY for number in range(10)}
     bundle_project(write(tmp_path / "project", files)).close()
     assert [name for name in files if name not in caplog.text] == []
+
+
+@pytest.mark.parametrize(
+    ("umask", "folder", "script", "expected"),
+    [
+        (0o022, 0o755, 0o644, {"token.json"}),
+        (0o022, 0o700, 0o644, {"token.json"}),
+        (0o022, 0o755, 0o600, {"token.json", "main.py"}),
+        (0o022, 0o700, 0o600, set()),
+        (0o077, 0o700, 0o600, set()),
+        (0o077, 0o700, 0o644, set()),
+    ],
+)
+def test_a_file_that_only_its_owner_may_read_is_sealed_unless_that_is_the_default(
+    tmp_path, stat_indexes, *, umask, folder, script, expected
+):
+    root = write(tmp_path / "project", {"token.json": "{}", "main.py": "pass", ".env": "A=1"})
+    for name, mode in {"token.json": 0o600, ".env": 0o600, "main.py": script, ".": folder}.items():
+        (root / name).chmod(mode)
+    before = os.umask(umask)
+    try:
+        with bundle_project(root) as bundle:
+            assert {one.name for one in bundle.private} == {".env", *expected}
+    finally:
+        os.umask(before)
+
+
+def test_a_job_seals_again_what_was_sealed_for_it(tmp_path, stat_indexes, monkeypatch):
+    monkeypatch.setenv("TITAN_ATTEMPT", "1")
+    write(tmp_path, {"token.json": "{}", "model.bin": "x", ".titan/sealed": "token.json"})
+    (tmp_path / "model.bin").chmod(0o600)
+    assert [fate(tmp_path, name) for name in ("token.json", "model.bin")] == ["sealed", "sent"]
+
+
+@pytest.mark.parametrize(("name", "mode"), [(".env", 0o644), ("a.env", 0o644), ("db", 0o600)])
+def test_a_private_file_that_is_too_large_to_seal_is_refused(tmp_path, name, mode):
+    write(tmp_path, {name: "x" * (SEALED_BYTES_MAX + 1), "main.py": "pass"})
+    (tmp_path / name).chmod(mode)
+    with pytest.raises(LimitExceeded, match=f"together: {name}"):
+        bundle_project(tmp_path)
+
+
+def test_large_binary_data_may_end_in_env(tmp_path, stat_indexes):
+    assert fate(write(tmp_path, {"sky.env": "\0" * (SEALED_BYTES_MAX + 1)}), "sky.env") == "sent"
+
+
+TOKEN = "a1B2" * 6
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("DEBUG=1\nPORT=8000\nENV=production\nSITE=https://shop.example:8443/a@b", set()),
+        ("MODEL=meta/Model-3.1-8B-Instruct\nSORT_KEY=created_at\nTOKEN_FILE=/run/token", set()),
+        ("POSTGRES_PASSWORD=postgres\nMAIL_PASSWORD=null\nPG=pg://shopper:shopper@db", set()),
+        ("export DB_PASS=hunter2 # old\nURL=pg://u:${DB_PASS}@db", {"hunter2"}),
+        ("A_SECRET='two words'\nAPP_KEY=sixteen-characters", {"two words", "sixteen-characters"}),
+        ("PG=redis://:pass%2Fword@db", {"pass%2Fword", "pass/word"}),
+        ("db:\n  password: hunter2\n  host: localhost", {"hunter2"}),
+        ('{"a": {"access_token": "one\\"two", "type": "Bearer"}}', {'one"two', 'one\\"two'}),
+        (f"ODD=sk-{TOKEN}\nHOOK=https://chat.example/{TOKEN}", {f"sk-{TOKEN}", TOKEN}),
+    ],
+)
+def test_credentials_are_told_from_settings(text, expected):
+    assert set(credentials_in({}, [text])) == expected
 
 
 def test_too_many_private_bytes_are_refused(tmp_path):

@@ -119,7 +119,7 @@ async def test_it_holds_what_an_archive_holds(project):
     (project / "link").symlink_to("d0/f0.py")
     (project / os.fsdecode(b"caf\xe9 " + b"n" * 200)).write_text("odd")
     (project / "large").write_bytes(random.Random(2).randbytes(PIECE_BYTES + 5))
-    (project / "large").chmod(0o700)
+    (project / "large").chmod(0o755)
     masters = Masters()
     bundle = await masters.upload(project)
     with bundle_project(project) as plain:

@@ -315,6 +315,7 @@ class WorkerParts:
                 self.cards, idle, self.resources.get("memory_mb", 0), self.wardens.own.make_room
             ),
         )
+        credentials = resources.CredentialResource(self._workspaces.projects)
         output = resources.LogResource(self.logs, self.shipper, clock)
         workspace = resources.WorkspaceResource(self._workspaces, self._bytecode)
         values = resources.ValueResource(self.files.values, self.environments.callers)
@@ -343,9 +344,9 @@ class WorkerParts:
         self.volumes.on_wanted = self.functions.free_volumes
         of_every_call = (session, values, self.functions, output)
         calls = CallExecutor(
-            resources=(*reservations, artifacts, *of_every_call),
+            resources=(credentials, *reservations, artifacts, *of_every_call),
             artifacts=artifacts,
-            unreserved=of_every_call,
+            unreserved=(credentials, *of_every_call),
             executions=executions,
             completion=completion,
             wardens=self.wardens,
@@ -363,9 +364,18 @@ class WorkerParts:
             logs=self.logs,
         )
         turns = RateTurns(overlapping, feed)
-        overlapping.resources = (addresses, session, values, turns, overlapping, output)
+        overlapping.resources = (
+            credentials,
+            addresses,
+            session,
+            values,
+            turns,
+            overlapping,
+            output,
+        )
         processes = ProcessExecutor(
             resources=(
+                credentials,
                 *home,
                 *reservations,
                 resources.PortResource(self.monitor, self.port_uses),

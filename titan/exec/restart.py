@@ -104,7 +104,7 @@ class Handover:
                     order, inputs={}, results=(), checkpoint=None, rank_checkpoints={}
                 )
                 yield Record(
-                    order=order,
+                    order=msgspec.structs.replace(order, credentials=execution.order.credentials),
                     status=status,
                     gpus=execution.gpus,
                     process=process,

@@ -23,7 +23,7 @@ from titan.limits import KIB
 from titan.pipeline_file.loader import LoadedPipeline
 from titan.project.bundle import file_entry
 from titan.project.ignore import walk
-from titan.project.private_files import private_among
+from titan.project.private_files import private_among, with_owner_only_listed
 from titan.spec import environment_files, globs, secrets
 from titan.spec.code_paths import code_paths
 from titan.spec.environments import wanted
@@ -83,7 +83,10 @@ def private_contents(loaded: LoadedPipeline) -> dict[str, bytes]:
     """The files of the project that travel sealed. Reads the project."""
     files = {name: one for name, one in _project_files(loaded).items() if one.is_file()}
     entries = [file_entry(name, one) for name, one in {**files, **loaded.files}.items()]
-    return {one.name: cast("bytes", one.source) for one in private_among(entries)}
+    return {
+        one.name: cast("bytes", one.source)
+        for one in private_among(with_owner_only_listed(entries))
+    }
 
 
 def differences(new: Fingerprint, old: Fingerprint) -> list[str]:

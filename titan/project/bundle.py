@@ -55,7 +55,7 @@ from titan.project.git_versions import repositories
 from titan.project.ignore import walk
 from titan.project.ignore_rules import line_for
 from titan.project.ignored_data import IgnoredData
-from titan.project.private_files import private_among
+from titan.project.private_files import private_among, with_owner_only_listed
 from titan.project.stat_index import StatIndex, Status
 from titan.project.user_cache import claim_warning
 from titan.spec.file_names import named
@@ -234,6 +234,7 @@ def bundle_project(
 def _bundle(
     entries: list[Entry], *, times: dict[bytes, int], split: bool, root: Path | None = None
 ) -> Bundle:
+    entries = with_owner_only_listed(entries)
     private = private_among(entries)
     is_large = split and is_worth_splitting(entries)
     if not (private or is_large):

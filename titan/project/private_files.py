@@ -1,4 +1,4 @@
-"""Which files of a project are private: credentials, private keys and `.env` files.
+"""Which files of a project are private: credentials, keys, `.env` files and those of mode 600.
 
 A credential stays at home unless the user asks for it (`ignore.py`). A private file that travels is
 sealed (`titan/spec/sealed.py`). A key under another name may be a fixture, so it is sealed too.
@@ -10,6 +10,7 @@ import base64
 import heapq
 import os
 import re
+import threading
 from pathlib import Path
 from typing import Final
 
@@ -53,6 +54,7 @@ _KEY_SUFFIXES: Final = (".pem", ".key", ".p8", ".asc")
 _KEY_BYTES_MAX: Final = 64 * KIB  # with a chain of certificates
 _SEARCHED_BYTES: Final = range(48, 16 * KIB)  # from an Ed25519 key in DER
 _SEARCHED_FILES_MAX: Final = 1000  # a large project's unchanged files are otherwise never opened
+_UMASK_LOCK: Final = threading.Lock()
 _TELLING_NAME: Final = re.compile("key|secret|cred|account|id_")
 
 
@@ -75,6 +77,37 @@ def can_be_sealed(file: Path) -> bool:
     return is_readable and file.stat().st_size <= SEALED_BYTES_MAX
 
 
+def with_owner_only_listed(entries: list[Entry]) -> list[Entry]:
+    """Return the entries with a list that also names the files that only their owner may read."""
+    if not (names := _owner_only(entries)):
+        return entries
+    content = b"\0".join(map(os.fsencode, sorted(names | _listed(entries))))
+    others = [one for one in entries if one.name != LIST_NAME]
+    return [*others, Entry(LIST_NAME, content, len(content))]
+
+
+def _owner_only(entries: list[Entry]) -> set[str]:
+    """A mode says nothing where every file gets it. A job has the list of those that were chosen."""
+    private = [one for one in entries if one.is_private and one.size and not _is_private(one)]
+    if not private or "TITAN_ATTEMPT" in os.environ or _umask() & 0o044 == 0o044:
+        return set()
+    if all(one.is_private for one in entries if isinstance(one.source, str | Path)):
+        private = [one for one in private if Path(str(one.source)).parent.stat().st_mode & 0o044]
+    return {one.name for one in private}
+
+
+def _umask() -> int:
+    """It can only be read by setting it, so another thread's new file may become private meanwhile."""
+    with _UMASK_LOCK:
+        os.umask(mask := os.umask(0o077))
+    return mask
+
+
+def _listed(entries: list[Entry]) -> set[str]:
+    lists = (_content_of(one) for one in entries if one.name == LIST_NAME and one.size)
+    return {os.fsdecode(name) for one in lists for name in one.split(b"\0")}
+
+
 def _is_private(entry: Entry) -> bool:
     """Return whether a file must be sealed, or is already."""
     source, base = entry.source, entry.name.rpartition("/")[2]
@@ -82,7 +115,8 @@ def _is_private(entry: Entry) -> bool:
     if isinstance(source, bytes) and source.startswith(MAGIC):
         return True
     if ("env" in base and _SETTINGS.fullmatch(base)) or entry.name.endswith(_OTHER_SETTINGS):
-        return entry.size <= SEALED_BYTES_MAX  # a larger one is data with the same suffix
+        is_data = entry.size > SEALED_BYTES_MAX and base[0] != "." and b"\0" in _head(source)
+        return not is_data  # such as the environment map of a 3D scene
     if base == ".npmrc":
         return _NPM_TOKEN.search(_head(source)) is not None
     return is_credential(entry.name, source=source, size=entry.size, is_private=entry.is_private)
@@ -112,16 +146,16 @@ def private_among(entries: list[Entry]) -> list[Entry]:
 
     Raises `LimitExceeded`, `InvalidSpec` and `Conflict`.
     """
-    lists = (_content_of(one) for one in entries if one.name == LIST_NAME and one.size)
-    listed = {os.fsdecode(name) for one in lists for name in one.split(b"\0")}
+    listed = _listed(entries)
     listed |= _with_keys(entries)
     found = sorted(one for one in entries if one.size and (one.name in listed or _is_private(one)))
     if sum(one.size for one in found) > SEALED_BYTES_MAX:
         largest = sorted(found, key=lambda one: -one.size)
         raise LimitExceeded(
-            f"private files can have at most {SEALED_BYTES_MAX} bytes together: "
+            f"private files are sealed, and can have at most {SEALED_BYTES_MAX} bytes together: "
             f"{named([one.name for one in largest])}",
-            hint="add unneeded ones to .titanignore",
+            hint="a file is private if only its owner may read it, or if it is named like .env. Use "
+            "`chmod go+r` or another name for one without credentials, or add it to .titanignore",
         )
     return [one._replace(source=_content_of(one)) for one in found]
 

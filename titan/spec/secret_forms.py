@@ -43,6 +43,13 @@ def with_passwords(values: Iterable[str], *, urls: Iterable[str]) -> list[bytes]
     return _longest_first(passwords.union(form.decode() for form in forms_of(values)))
 
 
+def blanked(data: bytes, forms: Iterable[bytes]) -> bytes:
+    """Returns encoded data with a star for each byte of these forms, so that it can still be decoded."""
+    for form in forms:
+        data = data.replace(form, b"*" * len(form))
+    return data
+
+
 def _longest_first(forms: Iterable[str]) -> list[bytes]:
     encoded = (form.encode(errors="surrogateescape") for form in forms)
     return sorted(encoded, key=lambda form: (-len(form), form))

@@ -16,7 +16,7 @@ from titan.spec.model import Scalar
 from titan.spec.stores import MASK, redacted
 
 # Only the end of a name counts: `api_token` is a credential, `tokenizer` and `token_file` are not.
-_CREDENTIAL: Final = re.compile(
+CREDENTIAL_NAME: Final = re.compile(
     "(secret|password|passwd|passphrase|token|credentials?|authorization|connection[_-]?string"
     "|(access|account|api|private|secret|encryption)[_-]?key)$",
     re.ASCII | re.IGNORECASE,
@@ -35,7 +35,7 @@ def masked(name: str, value: Scalar) -> Scalar:
     """The value, unless its name suggests a credential, without passwords in URLs."""
     if not value or not isinstance(value, str):
         return value
-    if _CREDENTIAL.search(name):
+    if CREDENTIAL_NAME.search(name):
         return MASK
     return _URL.sub(lambda url: redacted(url[0]), value) if "@" in value else value
 

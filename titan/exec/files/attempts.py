@@ -363,7 +363,7 @@ class AttemptFiles:
         large: list[Found] = []
         private: list[Found] = []
         try:
-            secrets = secret_env.hidden(order)
+            secrets = secret_env.secret_forms(order)
             sealed = await sealed_values(order, self._projects) if written.files else []
             small, large, private, withheld = await undisturbed(
                 _what_to_keep, secrets, sealed, written.files
@@ -390,7 +390,7 @@ class AttemptFiles:
         try:
             sealed = await sealed_values(order, self._projects) if written.files else []
             small, large, private, withheld = await undisturbed(
-                _what_to_keep, secret_env.hidden(order), sealed, written.files
+                _what_to_keep, secret_env.secret_forms(order), sealed, written.files
             )
             left = await self._store_copies(order, [*small, *large], written)
         except Exception as error:
@@ -520,7 +520,7 @@ class AttemptFiles:
             )
             sealed = await sealed_values(order, self._projects)
             found, large, private, withheld = await asyncio.to_thread(
-                _what_to_keep, secret_env.hidden(order), sealed, changed
+                _what_to_keep, secret_env.secret_forms(order), sealed, changed
             )
             if withheld:
                 say(remark_withheld(withheld))
@@ -689,7 +689,7 @@ def _state_has_secret(order: RunAttempt, path: Path) -> bool:
     with open_file(path, top=path.parent) as file:
         if (size := os.fstat(file.fileno()).st_size) > OBJECT_STATE_BYTES_MAX + KIB:
             raise ValueError("the state of its object is too large")
-        return secret_env.is_in_file(secret_env.hidden(order), file, size=size)
+        return secret_env.is_in_file(secret_env.secret_forms(order), file, size=size)
 
 
 def _remark_on_project(chosen: Sequence[inputs.Placed]) -> str:

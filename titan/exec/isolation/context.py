@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -17,6 +18,7 @@ from titan.exec.python.environments import JobPython
 from titan.exec.volumes.mounts import Mount
 from titan.exec.workspaces.workspace import JOB_ROOT, Workspace
 from titan.ids import AttemptId
+from titan.spec.call_marks import SEALED_VARIABLE
 from titan.wire.messages import RunAttempt
 
 
@@ -116,7 +118,17 @@ class JobVariables:
         for name, value in self.access.items():
             env[name.encode()] = value.encode()
         env |= context.variables
-        return env
+        return env | self._sealed(context)
+
+    def _sealed(self, context: ProcessContext) -> dict[bytes, bytes]:
+        """Where the SDK finds the credentials. Their values would reach every child process."""
+        order, cwd = context.order, context.workspace.cwd
+        if not order.credentials:
+            return {}
+        is_plain = order.spec.isolation == "process"
+        cwd = self.shown_path(cwd) if is_plain else context.seen_root / cwd.name
+        places = [order.sealed_names, str(cwd), order.sealed_files]
+        return {SEALED_VARIABLE.encode(): json.dumps(places).encode()}
 
     def of_function_process(
         self, context: ProcessContext, *, declared: Mapping[str, str]
@@ -130,7 +142,7 @@ class JobVariables:
         if context.user is not None and context.user.view is not None:
             base["HOME"] = context.user.home
         base.update(self.access)
-        return env_vars.of_process(
+        return self._sealed(context) | env_vars.of_process(
             base,
             key=context.key,
             masters=",".join(self.masters()),

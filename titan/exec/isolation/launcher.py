@@ -292,7 +292,7 @@ class IsolationLauncher:
 
     def _file_for(self, context: ProcessContext, *, suffix: str = "") -> Path:
         """Where the sandbox is told the job's environment: nothing on the disk when that has secrets."""
-        if not (context.order.secrets or self._handed):
+        if not (context.order.secrets or context.order.sealed_names or self._handed):
             return self._folder / f"{context.key}{suffix}"
         if suffix not in context.memory_files:
             context.memory_files[suffix] = memory_file("sandbox")
@@ -350,7 +350,8 @@ class IsolationLauncher:
         }
         if hosts := self.published(order):
             inner[BIND_HOST] = b"0.0.0.0"
-        private = {name for name in handed if not leads_engine(name)}
+        sealed = inner.keys() & map(os.fsencode, order.sealed_names)
+        private = {name for name in handed | sealed if not leads_engine(name)}
         private |= {name for name, value in inner.items() if b"\n" in value or b"\r" in value}
         secret = {name: inner[name] for name in (*map(os.fsencode, spec.secrets), *private)}
         context.is_container = True

@@ -1,16 +1,18 @@
 """The secrets of a job on its worker: its variables, and what neither its log nor its output may show.
 
-They are in the order and in the job's environment, and in no file of the worker.
+They are in the order and in the job's environment, and in no file of the worker. Sealed credentials are
+masked with them, but a job may return those.
 """
 
 from __future__ import annotations
 
+from functools import lru_cache
 from pathlib import Path
 from typing import IO, Final
 
 from titan.exec.attempt_errors import CannotStart
 from titan.exec.warden.masking import Masker
-from titan.limits import CHUNK_BYTES
+from titan.limits import CHUNK_BYTES, PROJECTS_LOADED_MAX
 from titan.spec.secret_forms import forms_of
 from titan.spec.secrets import filled_in
 from titan.wire.messages import RunAttempt
@@ -29,12 +31,23 @@ def variables(order: RunAttempt) -> dict[str, str]:
 
 def hidden(order: RunAttempt) -> list[bytes]:
     """What its log shows as `***`."""
+    return [*secret_forms(order), *credential_forms(order.credentials)]
+
+
+def secret_forms(order: RunAttempt) -> list[bytes]:
+    """What nothing may hold that is stored for it."""
     return forms_of(order.secrets.values())
+
+
+@lru_cache(maxsize=PROJECTS_LOADED_MAX)
+def credential_forms(credentials: tuple[str, ...]) -> tuple[bytes, ...]:
+    """They are the same for every call of a project."""
+    return tuple(forms_of(credentials))
 
 
 def masked(order: RunAttempt, text: str) -> str:
     """The text with `***` in place of the job's secrets, also of one that is cut off at its end."""
-    if not (texts := hidden(order)):
+    if not (text and (texts := hidden(order))):
         return text
     masker = Masker(texts)
     return (masker.feed(text.encode(errors="replace")) + masker.close()).decode(errors="replace")
@@ -44,7 +57,7 @@ def is_in_output(
     order: RunAttempt, output: bytes, file: Path | None, *, notes: bytes = b""
 ) -> bool:
     """Whether what the job puts out holds a secret: that would be kept, and shown to everybody."""
-    texts = hidden(order)
+    texts = secret_forms(order)
     if any(text in output or text in notes for text in texts):
         return True
     if output or file is None or not file.is_file():

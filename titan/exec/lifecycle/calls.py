@@ -245,9 +245,7 @@ def _has_value(process: FunctionProcess) -> bool:
 
 def ended_event(execution: Execution, end: CallEnd) -> ProcessEnded:
     """Return what the core is told of a call that has returned or raised."""
-    detail = end.detail
-    if execution.order.secrets:  # only the log is masked on its way from the process
-        detail = secret_env.masked(execution.order, detail)
+    detail = secret_env.masked(execution.order, end.detail)  # only the log is masked on its way
     if end.has_outside_input and not end.exit_code:
         detail = "; ".join(filter(None, (detail, NOT_CACHED)))
     state = end.object_state

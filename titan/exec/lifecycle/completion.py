@@ -20,7 +20,7 @@ from titan.exec.files import dbt
 from titan.exec.files.attempts import NOT_STORED, Ending
 from titan.exec.files.unkept import remark_of_call
 from titan.exec.functions.orders import is_unattended
-from titan.exec.functions.protocol import CALL_FAILED, ENDED_MID_CALL
+from titan.exec.functions.protocol import CALL_FAILED, ENDED_MID_CALL, FAILED_MARK
 from titan.exec.host.fitness import OUTPUT_CUT, is_disk_full
 from titan.exec.isolation.launcher import ExitCause, IsolationLauncher
 from titan.exec.launch import secret_env
@@ -33,6 +33,7 @@ from titan.exec.volumes.mounts import Mount
 from titan.exec.workspaces.strays import Strays
 from titan.limits import UPLOAD_RECONNECTS_MAX
 from titan.spec.call_marks import RAISED
+from titan.spec.secret_forms import blanked
 from titan.wire.attempt_details import CALL_FILES_DROPPED, NOT_CACHED, ON_WORKER, is_of_call
 from titan.wire.in_threads import undisturbed
 
@@ -131,6 +132,9 @@ class Completion:
             end = replace(end, output=b"", output_notes=b"")  # an exception has its masked reason
             if not is_exception:
                 return replace(end, cause=secret_env.TOLD, detail=secret_env.TOLD_DETAIL), None
+        if order.credentials and end.output.startswith((RAISED, FAILED_MARK)):
+            forms = secret_env.credential_forms(order.credentials)
+            end = replace(end, output=blanked(end.output, forms))  # A caller can still catch it.
         if verdict.cause:
             end = replace(end, cause=verdict.cause, detail=verdict.detail)
         elif end.detail in ("", ENDED_MID_CALL) and self._is_disk_full(end):

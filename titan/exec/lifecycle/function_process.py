@@ -201,6 +201,9 @@ class FunctionProcess(Holder):
                 self.folder.take_written()  # by earlier calls
         wanted = execution.order.spec.call.object
         self.object_name = "" if wanted is None else wanted.name
+        if self.order.credentials != execution.order.credentials:  # An object keeps its project.
+            both = {*self.order.credentials, *execution.order.credentials}
+            execution.order = replace(execution.order, credentials=tuple(sorted(both)))
         execution.function_process, execution.workspace = self, self.workspace
 
     def call(self, order: CallOrder, *, on_end: OnEnd, lend: LendSpare | None) -> None:

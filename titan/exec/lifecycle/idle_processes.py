@@ -99,6 +99,8 @@ def key_of(order: RunAttempt, *, has_job_users: bool) -> Key:
         key += (call.inherited, b"" if in_batches(spec) else spec.console)
     if spec.secrets:
         key += (frozenset(spec.secrets.items()), frozenset(order.secrets.items()))
+    if order.credentials:  # The log of a process is masked for those that it started with.
+        key += (order.credentials, order.sealed_files)
     if call.keep_warm_ms:
         return (*key, setup_key(call), frozenset(spec.resources.items()))
     return (*key, limits_of(spec))

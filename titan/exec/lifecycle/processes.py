@@ -134,7 +134,7 @@ class ProcessExecutor:
             how["stdin"] = os.fsencode(spec.stdin)
         if spec.tells_stderr:
             how["marks"] = list(MARKS)
-        if order.secrets:
+        if order.secrets or order.credentials:
             how["hidden"] = secret_env.hidden(order)
         how |= _warm_start(execution, launch)
         if execution.user is not None:  # only a warm Python of calls can change its user

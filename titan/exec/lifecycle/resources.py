@@ -17,6 +17,7 @@ from titan.exec.core_events import Event, TurnAwaited
 from titan.exec.files.attempts import AttemptFiles
 from titan.exec.files.call_values import CallValues, large_values
 from titan.exec.files.given_folder import GivenFolder
+from titan.exec.files.sealed_values import file_credentials, with_credentials
 from titan.exec.files.unkept import may_select_given
 from titan.exec.handover.records import Record
 from titan.exec.host.gpu_cards import GpuCards
@@ -41,6 +42,7 @@ from titan.exec.volumes import mounts
 from titan.exec.volumes.store import VolumeStore
 from titan.exec.workspaces.fingerprint import next_tick
 from titan.exec.workspaces.pool import WorkspacePool
+from titan.exec.workspaces.projects import Projects
 from titan.exec.workspaces.working_copy import Tenant
 from titan.ids import DEFAULT_NAMESPACE, Digest
 from titan.limits import GPU_HANDOVER_S
@@ -50,6 +52,28 @@ from titan.wire.in_threads import undisturbed
 from titan.wire.messages import RunAttempt
 
 log = logging.getLogger(__name__)
+
+
+@dataclass
+class CredentialResource(Resource[Execution]):
+    """The sealed credentials to mask. It comes first, because they decide on a call's process."""
+
+    projects: Projects
+
+    def acquire(self, execution: Execution) -> Wait | None:
+        order = execution.order
+        if order.sealing_keys:
+            project = self.projects.find(order.bundle, order.bundle_times)
+            if project is None or order.sealing_keys not in project.credentials:
+                return self._read(execution)
+            execution.order = with_credentials(order, project.credentials[order.sealing_keys])
+        elif order.sealed_names:
+            execution.order = with_credentials(order, {})
+        return None
+
+    async def _read(self, execution: Execution) -> None:
+        files = await file_credentials(execution.order, self.projects)
+        execution.order = with_credentials(execution.order, files)
 
 
 @dataclass

@@ -465,7 +465,7 @@ async def _recipe_for(
             is_sandboxed=is_sandboxed,
         ).settings(
             lines=lines,
-            secrets=order.secrets.values(),
+            secrets=(*order.secrets.values(), *order.credentials),
             own=list(own),
             for_backends=list(job_env),
             may_use_pip=declaration is None and not is_version,

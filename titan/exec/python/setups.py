@@ -26,6 +26,7 @@ from titan.errors import InvalidSpec
 from titan.exec.attempt_errors import CannotStart, NotPrepared
 from titan.exec.host.site import loader_variables
 from titan.exec.host.trees import below, copy_paths, remove_tree
+from titan.exec.launch import secret_env
 from titan.exec.python import setup_reads, setup_traces, snapshots, tool_claims
 from titan.exec.python.builds import Builder, BuildFailed
 from titan.exec.python.provisioning import (
@@ -288,6 +289,7 @@ class Setups:
         report, layer = workspace.tmp / _REPORT, target.layer.root if target.layer else None
         trace: Trace | None
         async with running(target, self._store, scratch=self._scratch) as builder:
+            builder.hidden = secret_env.hidden(target.order)
             if target.order.spec.isolation == "sandbox":  # it can write only in its workspace
                 trace = Trace(project=target.order.bundle if keys else "")
             elif reason := await self._why_untraceable(builder, setup, digest):

@@ -84,6 +84,8 @@ class Project:
         self.origins: set[tuple[Digest, ...]] = set()
         self.size_bytes = 0
         self.is_split = False
+        # The credentials of each sealed file that has any, by the keys that have opened it.
+        self.credentials: dict[tuple[bytes, ...], dict[str, tuple[str, ...]]] = {}
 
     def likeness(self, other: Project) -> float:
         """The share of this project's contents that the other has too."""

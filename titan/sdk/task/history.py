@@ -575,13 +575,18 @@ class History:
             return self.due() | own
 
     def note_error(
-        self, doing: Doing, error: Exception, *, is_refused: Callable[[bytes], object]
+        self,
+        doing: Doing,
+        error: Exception,
+        *,
+        is_refused: Callable[[bytes], object],
+        blanked: Callable[[bytes], bytes],
     ) -> None:
         """The step has raised it."""
         data = exceptions.dump_chain(error)
         is_kept = data and not is_refused(data)  # it may wait for a thread that needs the lock
         with self._lock:
-            self._seen[ERROR + doing.key] = data if is_kept else _UNRECORDED
+            self._seen[ERROR + doing.key] = blanked(data) if is_kept else _UNRECORDED
             self._errors.note_failure(doing, error)
 
     def check_compensations(self, scope: str, *, only_sequential: bool = False) -> None:

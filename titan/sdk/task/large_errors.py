@@ -23,8 +23,10 @@ def store_error(data: bytes) -> str:
 
 
 async def _store(task: AsyncTaskContext, data: bytes) -> str:
-    if (await task.steps.secrets()).found_in(data):
+    secrets = await task.steps.secrets()
+    if secrets.found_in(data):
         return ""
+    data = secrets.blanked(data)
     digest = Digest(hashlib.sha256(data).hexdigest())
     await task._cluster.put({digest: data})
     return digest

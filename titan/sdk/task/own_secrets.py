@@ -1,12 +1,20 @@
-"""The running job's secrets, so that the SDK keeps them out of steps and progress notes."""
+"""The running job's secrets, so that the SDK keeps them out of steps and progress notes.
+
+Sealed credentials are masked with them, but nothing is refused for one.
+"""
 
 from __future__ import annotations
 
+import contextlib
+import json
 import os
 from collections.abc import Mapping
+from functools import cache
+from pathlib import Path
 
 from titan.common.singletons import attempt_variables
-from titan.spec.secret_forms import forms_of
+from titan.spec.call_marks import SEALED_VARIABLE
+from titan.spec.secret_forms import blanked, forms_of
 from titan.spec.secrets import values_in
 
 
@@ -18,7 +26,8 @@ class OwnSecrets:
             variable: forms_of(values_in(os.environ.get(variable, ""), template=template))
             for variable, template in declared.items()
         }
-        every = [form for forms in self._forms.values() for form in forms]
+        self._credentials = _credential_forms(os.environ.get(SEALED_VARIABLE, ""))
+        every = [form for forms in (*self._forms.values(), self._credentials) for form in forms]
         every += forms_of([attempt_variables().get("TITAN_JOB_TOKEN", "")])
         self._longest_first = [form.decode() for form in sorted(every, key=len, reverse=True)]
 
@@ -32,3 +41,22 @@ class OwnSecrets:
         for form in self._longest_first:
             text = text.replace(form, "***")
         return text
+
+    def blanked(self, error: bytes) -> bytes:
+        """Returns an encoded exception with stars in place of sealed credentials."""
+        return blanked(error, self._credentials)
+
+
+@cache
+def _credential_forms(places: str) -> list[bytes]:
+    """`places` names the sealed variables, the job's folder and the sealed files in it."""
+    if not places:
+        return []
+    from titan.spec.sealed_credentials import credentials_in
+
+    variables, folder, files = json.loads(places)
+    found = credentials_in({name: os.environ.get(name, "") for name in variables}, ())
+    for name in files:
+        with contextlib.suppress(OSError):  # The job has removed it.
+            found += credentials_in({}, [Path(folder, name).read_bytes().decode(errors="replace")])
+    return forms_of(found)

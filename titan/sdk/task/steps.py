@@ -238,7 +238,9 @@ class Doing:
         may_lose_failure = any(one._may_fail_unseen() for one in futures)
         if self.order and self.secrets and isinstance(error, Exception):
             is_refused = bool if may_lose_failure else self.secrets.found_in
-            self.order.history.note_error(self, error, is_refused=is_refused)
+            self.order.history.note_error(
+                self, error, is_refused=is_refused, blanked=self.secrets.blanked
+            )
         self.close()
 
     @contextlib.contextmanager

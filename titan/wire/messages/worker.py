@@ -232,6 +232,9 @@ class RunAttempt(Message, frozen=True, kw_only=True, tag="attempt.run"):
     secret_revisions: dict[str, int] = {}  # of `secrets`
     sealing_keys: tuple[bytes, ...] = ()  # of its namespace, if `bundle` has sealed files
     sealed_names: tuple[str, ...] = ()  # the variables of `spec.env` that were sealed
+    # The worker fills in these two: see `titan/exec/files/sealed_values.py`.
+    credentials: tuple[str, ...] = ()  # in the sealed variables and files
+    sealed_files: tuple[str, ...] = ()  # those with any
     # Of a call with a setup: its number among all jobs if it has waited only for a worker since then,
     # and the number of the next job to be submitted.
     queued: tuple[int, int] = (0, 0)

@@ -81,12 +81,13 @@ Internal:
   TITAN_CALL_STARTED_NS: When its current call started.
   TITAN_CALL_GIVEN: File that lists the paths of its project.
   TITAN_CALL_SECRET_COUNT: Number of a function process's variables that hold secrets.
+  TITAN_SEALED: Names the sealed variables and files of a job that has credentials in them.
   TITAN_CALL_LOGS: Location of the result files of a function process.
   TITAN_CALL_SOCKET: Where a function process in a sandbox or container reaches its worker.
   TITAN_PROCESS_TAG: Tells a worker without `/proc` which job a process belongs to.
   TITAN_CALLER_PYTHON: The Python version of a call's caller, if it differs from the worker's.
   TITAN_CALLS_PER_PROCESS: Tells a function process how many calls it makes at the same time.
-  TITAN_CALL_SEPARATOR: Separates the logs of calls in a function process with secrets.
+  TITAN_CALL_SEPARATOR: Separates the logs of calls in a function process with secrets or sealed credentials.
   TITAN_IMPORTING: Prevents submissions while a function's module is imported.
   TITAN_PADDING: Reserves space for a job's environment in a warm interpreter.
   TITAN_TEST_NO_FAST_PATHS: Turns off the fast paths of a master or worker in Titan's own tests.
