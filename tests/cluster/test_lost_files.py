@@ -93,6 +93,13 @@ async def test_commands_name_what_they_left(shared: Cluster, tmp_path: Path) -> 
     assert (code, "3 jobs left files" in err, "--out" in err) == (1, True, True)
 
 
+async def test_the_steps_of_a_script_leave_no_file_of_its_own(shared, tmp_path):
+    (tmp_path / "pay.py").write_text("from titan.sdk import step\nstep('pay', print, 'paid')")
+    env = {"TITAN_MASTERS": shared.addresses[0]}
+    code, out, err = await titan("run", "pay.py", env=env, cwd=tmp_path)
+    assert (code, "paid" in out, "../" in err) == (0, True, False)
+
+
 async def test_files_two_levels_up_are_named_and_gone_for_the_next_run(shared, tmp_path):
     how = {"env": {"TITAN_MASTERS": shared.addresses[0]}, "cwd": tmp_path}
     line = "cd ..; cd ..; mkdir far 987654 && touch far/x"
