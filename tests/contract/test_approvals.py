@@ -151,3 +151,43 @@ async def test_a_request_goes_with_the_steps_of_its_task_and_a_cleanup_needs_no_
     assert (await shared.wait_over(run.id, timeout_s=120)).state == "CANCELLED"
     names = [step.name for step in await client.jobs.steps(run, "a")]
     assert names == ["rent", "request approval", "release"]
+
+
+CONCURRENT_CALLS = """
+import asyncio, threading
+from titan.sdk import current, step, task
+from titan.sdk.open_runs.sender import Sender
+
+# As with several masters, the watch of the first call begins before the second call is accepted.
+is_sending = threading.Event()
+
+async def add_slowly(*args, add=Sender._add, **kwargs):
+    is_sending.set()
+    await asyncio.sleep(0.3)
+    await add(*args, **kwargs)
+
+@task
+def quote(supplier):
+    return supplier
+
+def order():
+    step("charge", print, "charged")
+    Sender._add = add_slowly
+    first = quote.submit("A")
+    is_sending.wait()
+    second = quote.submit("B")
+    first.result(), second.result()
+    current().request_approval("finance"), current().request_approval("manager")
+"""
+
+
+async def test_a_task_that_has_replayed_concurrent_calls_is_suspended_again(shared, tmp_path):
+    client = shared.client
+    (tmp_path / "shop.py").write_text(CONCURRENT_CALLS)
+    (tmp_path / "shop.yaml").write_text("jobs: [{id: a, function: 'shop.py:order'}]")
+    run = await client.runs.submit_yaml(tmp_path / "shop.yaml")
+    for action in "finance", "manager":
+        gate = await suspended_at_gate(client, run)
+        assert gate.message == action
+        await client.gates.approve(gate)
+    assert await run.wait() == "COMPLETED"

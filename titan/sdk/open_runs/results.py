@@ -72,6 +72,7 @@ class RunResults:
         self._unconfirmed: set[str] = set()  # the cluster may not know them yet
         self._missed: set[str] = set()  # of those, the ones whose end may not be pushed
         self._watching: asyncio.Task[None] | None = None
+        self._is_following = False  # the watch waits for the next update
         self._downloads = asyncio.Semaphore(CALL_UPLOADS_AT_ONCE)
 
     def expect(self, calls: Mapping[str, Awaited]) -> None:
@@ -95,6 +96,9 @@ class RunResults:
         else:  # an earlier attempt of a task may have left them finished
             with self._failing():
                 await self._ask(names if self._is_retry else missed)
+            if task_attempt() and self._is_following and not self.pending:
+                self._watching.cancel()  # No update would end its wait, which prevents suspension.
+                self._watching, self._is_following = None, False
 
     def stop(self) -> None:
         """Nothing is pending, and nothing will be added."""
@@ -126,7 +130,9 @@ class RunResults:
         request = WatchRun(run=self.run, jobs=False, finished=True)
         is_task = bool(task_attempt())
         async with contextlib.aclosing(self._cluster.watch(request)) as updates:
+            self._is_following = True
             async for update in updates:
+                self._is_following = False
                 views = _decode_results(update.results) if update.results else []
                 if not update.is_gapless:
                     if await self._ask(self.pending) and self._order is not None:
@@ -137,6 +143,8 @@ class RunResults:
                     await self._resolve(views)
                 if is_task and not self.pending:
                     return
+                self._is_following = True
+        self._is_following = False
 
     async def _ask(self, names: Iterable[str]) -> bool:
         """Resolve the futures of those that have ended. Returns whether one has not started yet."""
