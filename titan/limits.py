@@ -988,6 +988,8 @@ PEER_REST_S: Final = 60.0  # until a worker that was unreachable is dialled agai
 # --- who is let in ----------------------------------------------------------------------------
 
 ROOTS_MAX: Final = 8  # authorities trusted at once: two during a rotation, some of a company's own
+FIND_MASTER_DATA_S: Final = 10.0  # for a worker to look for it; a path may be on a slow mount
+MASTER_FOLDERS_MAX: Final = 64  # of present and former masters; each worker looks at all of them
 DROPPED_KEYS_MAX: Final = 256  # remembered by masters, so that one that was off brings none back
 JOIN_TOKENS_MAX: Final = 256  # that wait to be used; each is a way into the cluster
 SIGN_IN_TRIES_MAX: Final = 10  # wrong ones for one name from one address, within the window

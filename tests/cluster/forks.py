@@ -35,6 +35,7 @@ MAIN = "titan.cli.main"
 READ_AT_STARTUP = ("PYTHON", "LANG", "LC_", "LD_", "SSL", "TZ", "TITAN_TEST_NO_FAST_PATHS")
 REQUEST_BYTES_MAX = 1 << 20
 LAG_PERIOD_S = "TITAN_TEST_LAG_PERIOD_S"  # how often a forked master measures its loop's lag
+ONE_MACHINE = "TITAN_TEST_ONE_MACHINE"  # workers can find the data of a forked master
 LIMITS = "TITAN_TEST_LIMITS"  # in JSON, values of `titan.limits` that a fork changes
 SCRIPT = "TITAN_TEST_SCRIPT"  # a file that a fork runs first, to adapt Titan or its arguments
 
@@ -293,6 +294,9 @@ def _settle(env: dict[str, str], cwd: str) -> None:
     gc.unfreeze = lambda: None
     if LAG_PERIOD_S in env and (meter := sys.modules.get("titan.master.metrics.loop_lag")):
         meter.PERIOD_S = float(env[LAG_PERIOD_S])
+    # A test's workers stand for other machines, although they share the masters' user and files.
+    if ONE_MACHINE not in env and (status := sys.modules.get("titan.master.membership.status")):
+        status.data_path = lambda config: b"/elsewhere" + bytes(config.data_dir.resolve())
     for name, value in json.loads(env.get(LIMITS, "{}")).items():
         assert hasattr(sys.modules["titan.limits"], name), name
         setattr(sys.modules["titan.limits"], name, value)

@@ -329,3 +329,13 @@ class TrustView(msgspec.Struct, frozen=True, kw_only=True):
     barred: list[str]
     users: list[UserView]
     access: list[AccessTokenView]
+
+
+class NoteMasterData(Command, frozen=True, kw_only=True, tag="trust.master_data"):
+    """Record where a master of a secure cluster keeps its data, so that workers can look for it."""
+
+    growth = Growth.NONE
+    rules = LEADER_ONLY
+    since: ClassVar[int] = 13
+    master: str  # its ID
+    path: bytes

@@ -12,7 +12,7 @@ from titan.api.rules import CLUSTER, LEADER_ONLY, Audit, Can, Growth, Rules
 from titan.errors import UserError
 from titan.ids import AttemptId, WorkerId
 from titan.spec.service import PortUse
-from titan.spec.versions import Since2, Since4, Since7, Since8, Since11, newer_values
+from titan.spec.versions import Since2, Since4, Since7, Since8, Since11, Since13, newer_values
 from titan.spec.worker_policy import WorkerPolicy
 
 
@@ -43,6 +43,7 @@ class JoinWorker(Command, frozen=True, kw_only=True, tag="worker.join"):
     port_uses: Since8[tuple[PortUse, ...]] = ()
     machine: Since8[str] = ""
     host: Since8[str] = ""
+    admins_only: Since13[bool] = False  # its jobs could read a master's data
 
 
 class ExpireWorker(Command, frozen=True, kw_only=True, tag="worker.expire"):
@@ -285,6 +286,7 @@ class WorkerView(msgspec.Struct, frozen=True, kw_only=True):
     ends_ms: int = 0  # when its time limit makes it interrupt its jobs and leave; 0: never
     slots_used: int = 0  # what its running jobs ask for
     was_drained: bool = False  # it is `lost` after it was told to leave
+    admins_only: bool = False  # its jobs could read a master's data
 
 
 class ListPools(Query, frozen=True, kw_only=True, tag="pools"):

@@ -129,7 +129,7 @@ class BoundedFile:
                 if self._older(number).exists():
                     self._older(number).replace(self._older(number + 1))
             if self._files:
-                shutil.copyfile(self._path, self._older(1))
+                shutil.copy(self._path, self._older(1))
         self._file.truncate(0)
 
 

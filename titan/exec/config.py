@@ -37,6 +37,10 @@ GIB: Final = 1024 * MIB
 PULL_POLICIES: Final = ("missing", "always", "never")
 
 
+class InsecureClusterError(Exception):
+    """Ends a worker that `is_root_by_default`, so that it starts again with a user for its jobs."""
+
+
 @dataclass(frozen=True, kw_only=True)
 class WorkerConfig:
     """Raises `UserError` when a value makes no sense."""
@@ -90,6 +94,7 @@ class WorkerConfig:
     namespaces: tuple[str, ...] = ()  # whose jobs it accepts; (): all
     requires_isolation: bool = False  # it accepts only sandboxed and container jobs
     run_as: str = ""  # the system user of its jobs; "": its own
+    is_root_by_default: bool = False  # nobody asked for that, so it needs a local cluster
     makes_home: bool = False  # for that user, in the data directory
     env: tuple[str, ...] = ()  # variables of its own that its jobs get as well
     shared: Path | None = None  # a folder for all its jobs

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import socket
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING, Final
@@ -16,6 +17,7 @@ from titan.exec.core_events import (
     Event,
 )
 from titan.exec.host import resources as host
+from titan.exec.host.master_data import readable_by_jobs
 from titan.exec.lifecycle.execution import Stage
 from titan.exec.logs.reader import serve_log
 from titan.exec.parts import WorkerParts
@@ -49,11 +51,13 @@ from titan.wire.messages import (
 from titan.wire.messages.discovery import ServiceRoutes
 from titan.wire.messages.transient import DropCopies, FetchResult, KeepResults, UploadResult
 from titan.wire.messages.volumes import VolumeTasks
-from titan.wire.messages.worker import WorkerCounts
+from titan.wire.messages.worker import FindMasterData, MasterDataFound, WorkerCounts
 from titan.wire.own_troubles import OwnTroubles, Validity
 
 if TYPE_CHECKING:
     from titan.security.enrolling import Renewal
+
+log = logging.getLogger(__name__)
 
 _POLL_S: Final = 0.05
 _LEADER_SAYS: Final = (RunAttempt, KillAttempt, Retract, SlotsLent, Confirmed, LeaveNow)
@@ -115,6 +119,7 @@ class LeaderHandler:
         """What to register as, now."""
         return Register(
             reads=VERSION,
+            finds_master_data=True,
             worker=self._parts.data.worker,
             incarnation=self._incarnation,
             name=self._name,
@@ -139,6 +144,16 @@ class LeaderHandler:
             folders=(folders := self._parts.volumes.folders()),
             replaced=self._parts.volumes.replaced(folders or ()),
         )
+
+    async def find_master_data(self, message: FindMasterData) -> Message:
+        """Tell the leader whether jobs could read a master's data."""
+        own, user = self._parts.data.root, self._parts.user
+        found = await asyncio.to_thread(readable_by_jobs, message.paths, own=own, user=user)
+        if found is not None:
+            log.info(
+                "taking only the work of admins: jobs could read the master's data in %s", found
+            )
+        return MasterDataFound(is_readable=found is not None)
 
     def heartbeat(self) -> Heartbeat:
         """What to say at the next beat."""

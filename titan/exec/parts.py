@@ -228,6 +228,7 @@ class WorkerParts:
         for problem in filter(None, (withheld, site.folder_problem(data.root))):
             log.warning("%s", problem)
         of_helpers = env_vars.of_helpers(os.environ, data_dir=data.root, user=of_user)
+        self.user = user
         self.users = user and self._open_users(user, shared=shared, of_helpers=of_helpers)
         self.troubles = tuple(
             user_troubles(self.users, python=config.python, is_secure=credentials is not None)

@@ -90,6 +90,12 @@ def is_data(folder: str | os.PathLike[str]) -> bool:
     return any(all(os.path.lexists(here / name) for name in names) for names in signs)
 
 
+def is_master_data(folder: Path) -> bool:
+    """Whether a master keeps its data in this folder, or has left its keys there."""
+    signs = (_KINDS[0].signs, (KEYRING,))
+    return any(all(os.path.lexists(folder / name) for name in names) for names in signs)
+
+
 def is_only_data(folder: str | os.PathLike[str]) -> bool:
     """Whether it is Titan's data and nothing else."""
     try:

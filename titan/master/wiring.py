@@ -30,6 +30,7 @@ from titan.master.duties.due_schedules import CronScheduler
 from titan.master.duties.event_triggers import DateTriggers, EventTriggers
 from titan.master.duties.file_triggers import FileTriggers
 from titan.master.duties.key_escrow import KeyEscrow
+from titan.master.duties.master_data import MasterDataGuard
 from titan.master.duties.object_upkeep import BlobMover, DamageChecker, ObjectCollector
 from titan.master.duties.original_watch import OriginalWatch
 from titan.master.duties.replicas import ReplicaController
@@ -368,6 +369,8 @@ class Master:
             services.append(
                 BackupScheduler(term, raft, self.secrets, self.blobs, now_ms, config.data_dir)
             )
+        if self.status.is_real and self.security:
+            services.append(MasterDataGuard(term, peers, self.status.for_masters))
         if config.join_secret:
             from titan.master.duties.join_secret import JoinSecretPublisher
 

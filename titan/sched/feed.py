@@ -25,6 +25,7 @@ from titan.fsm.kernel.events import (
     RunForgotten,
     RunSettled,
     TeamChanged,
+    TrustChanged,
 )
 from titan.fsm.replicas import exits
 from titan.fsm.replicas.routes import is_new_since_restore
@@ -86,7 +87,10 @@ class Feed:
         self._set_aside: dict[RunId, list[JobId]] = {}  # jobs of runs that have to be settled first
         # Only then are lanes split by namespace and isolation.
         self.has_policies = any(is_selective(one) for one in state.workers.values()) or any(
-            pool.policy is not None for pool in state.pools.values()
+            pool.policy is not None or pool.admins_only for pool in state.pools.values()
+        )
+        self._asks_for_admins = any(one.admins_only for one in state.workers.values()) or any(
+            pool.admins_only for pool in state.pools.values()
         )
         self.time_needs = TimeNeeds(state, estimates)
         self.uncharged: list[WorkerId] = []  # whose attempts are not in the accounts yet
@@ -127,6 +131,17 @@ class Feed:
     def on_pauses(self, _: PausesChanged) -> None:
         """Jobs leave the queue, or come back: what is paused asks for no worker."""
         self.requeue_all()
+
+    def ask_for_admins(self) -> None:
+        """A worker takes only the work of admins: from now on, lanes must follow who is one."""
+        if not self._asks_for_admins:
+            self.has_policies = self._asks_for_admins = True
+            self.requeue_all()
+
+    def on_trust(self, _: TrustChanged | None = None) -> None:
+        """Jobs may have become the work of admins, or ceased to be."""
+        if self._asks_for_admins:
+            self.requeue_all()
 
     def on_team(self, event: TeamChanged) -> None:
         """The team's share or quota has changed."""
@@ -254,10 +269,10 @@ class Feed:
     def traits_of(self, run: Run, job: Job) -> JobTraits | None:
         """What workers may refuse the job for; None while no worker refuses any."""
         if self.time_needs.is_on:
-            return traits_with_records(run, job)._replace(
+            return traits_with_records(self._state, run, job)._replace(
                 time_ms=self.time_needs.needs_ms(run, job)
             )
-        return traits_with_records(run, job) if self.has_policies else None
+        return traits_with_records(self._state, run, job) if self.has_policies else None
 
     def use_time_limits(self) -> None:
         """A worker or a pool has a time limit: lanes are split by the time that their jobs need."""

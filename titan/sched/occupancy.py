@@ -215,6 +215,8 @@ class Occupancy:
             for lane in [] if load is None else list(load.waiting.values()):
                 self._queue.wake(lane)
             return
+        if record.admins_only:
+            self._feed.ask_for_admins()
         if is_selective(record) and not self._feed.has_policies:
             self._feed.has_policies = True
             self._feed.requeue_all()

@@ -39,6 +39,7 @@ from titan.fsm.kernel.events import (
     RunForgotten,
     RunSettled,
     TeamChanged,
+    TrustChanged,
     VolumeChanged,
     WorkerChanged,
     WorkerExpired,
@@ -47,6 +48,7 @@ from titan.fsm.kernel.events import (
 from titan.fsm.replicas import exits
 from titan.fsm.rules import ranks
 from titan.fsm.rules.pauses import pause_over
+from titan.fsm.rules.worker_policies import is_of_admins
 from titan.fsm.sharing import rates
 from titan.fsm.sharing.keyed_objects import last_worker
 from titan.fsm.sharing.quotas import has_quota, is_new_service
@@ -192,6 +194,7 @@ class Planner:
             PoolChanged: self._feed.on_pool,
             RunAdmitted: self._feed.on_admitted,
             TeamChanged: self._feed.on_team,
+            TrustChanged: self._feed.on_trust,
             VolumeChanged: self._feed.volumes.on_volume,
             ObjectClosed: lambda _: self._feed.on_exits(),
             RateRefunded: self._feed.on_refund,
@@ -280,6 +283,9 @@ class Planner:
             self.fleet.unreserve(worker, key)
         if run is not None and job is not None and is_ready(job):
             self._feed.enqueue(run, job)
+            load = None if accepted else self.fleet.loads.get(command.worker)
+            if load and load.admins_only and not is_of_admins(self._state, run, job):
+                self._feed.on_trust()  # The expiry of a token is no event.
             if not accepted and not self._is_limited(run, job):
                 self.fleet.rest(command.worker, until_ms=self._now_ms + REFUSED_REST_MS)
         elif self._feed.volumes.waiting:

@@ -112,6 +112,11 @@ MASTER: Final = Principal("master", frozenset({*ROLES["admin"], NOBODY}), "certi
 ON_MASTER: Final = Principal(*MASTER)  # a client that uses the files of a master
 
 
+def admin_certificate(name: str) -> str:
+    """What stands for the token of an admin by external certificate who is no user. It can be barred."""
+    return f"admin/{name}"
+
+
 def role_of(rights: frozenset[str]) -> str:
     """The smallest role that has all these rights; "" for none."""
     return next((name for name, given in ROLES.items() if rights and rights <= given), "")

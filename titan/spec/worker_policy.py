@@ -19,6 +19,7 @@ class JobTraits(NamedTuple):
     is_isolated: bool
     worker_version: int = 0  # that a worker must read at least
     time_ms: int = 0  # that a worker must have left; only the scheduler sets it
+    is_of_admins: bool = False  # all its authors are admins now
 
 
 class WorkerPolicy(msgspec.Struct, frozen=True, kw_only=True):

@@ -100,6 +100,9 @@ def show() -> None:
             output.say(f"{worker.id} ({worker.name}) is not accepting jobs: {resting[worker.id]}")
         if worker.policy is not None:
             output.say(f"{worker.id} ({worker.name}) accepts only {worker.policy}")
+        if worker.admins_only:
+            why = "its jobs could read a master's data"
+            output.say(f"{worker.id} ({worker.name}) takes only the work of admins: {why}")
         if worker.ends_ms and worker.id in online:
             left = in_words(max(1000, round(worker.ends_ms - time.time_ns() // 1_000_000, -3)))
             output.say(f"{worker.id} ({worker.name}) has {left} left for jobs")

@@ -1,6 +1,7 @@
-"""Chooses whom the jobs of a worker run as when root starts it on a secure cluster without `--run-as`.
+"""Chooses whom the jobs of a worker run as when root starts it without `--run-as`.
 
-A job that runs as root can read the keys of the worker, and of any master on its machine.
+They stay root only on a local cluster. On any other, a root job would give the machine, and the keys of the
+worker and of any master on it, to whoever may submit.
 """
 
 from __future__ import annotations
@@ -17,6 +18,7 @@ import msgspec
 
 import titan
 from titan.cli.servers.service_users import JOB_USER
+from titan.config import is_loopback, split_address
 from titan.errors import UserError
 from titan.exec.config import WorkerConfig
 from titan.exec.host.job_user import JobUser
@@ -35,27 +37,32 @@ def default_name(environment: Mapping[str, str]) -> str:
         return "nobody"
 
 
-def with_job_user(config: WorkerConfig) -> WorkerConfig:
+def with_job_user(config: WorkerConfig, *, is_insecure: bool = False) -> WorkerConfig:
     """Return the settings of a worker that root has started, with the user of its jobs.
 
+    `is_insecure`: a master on loopback has said that it admits everybody.
     Raises `UserError` if jobs could not run as the default user, before a join token is spent.
     """
     is_secure = config.token or config.own_files or (config.data_dir / CREDENTIALS).is_dir()
-    name = config.run_as or (default_name(os.environ) if is_secure else "root")
+    is_remote = not all(is_loopback(split_address(one)[0]) for one in config.masters)
+    name = config.run_as or default_name(os.environ)
     if name == "root":
         return dataclasses.replace(config, run_as="")
     if config.run_as:
         return config
+    if not (is_secure or is_remote or is_insecure):
+        return dataclasses.replace(config, is_root_by_default=True)
     try:
         user = JobUser.find(name)
         _check_access(user, config)
     except UserError as error:
         raise UserError(
-            f"jobs of a secure cluster run as {name} by default, but {error}",
+            f"this worker's jobs run as {name} by default, but {error}",
             hint="; ".join(filter(None, (error.hint, _WAY_OUT))),
         ) from None
     log.info("jobs run as %s; --run-as chooses another user", name)
-    return dataclasses.replace(config, run_as=name, makes_home=not Path(user.home).is_dir())
+    makes_home = not Path(user.home).is_dir()
+    return dataclasses.replace(config, run_as=name, makes_home=makes_home, is_root_by_default=False)
 
 
 def _check_access(user: JobUser, config: WorkerConfig) -> None:

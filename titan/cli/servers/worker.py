@@ -59,7 +59,7 @@ _ISOLATION: Final[tuple[Decorator, ...]] = (
                  help="Accept only jobs that run in a sandbox or container."),
     click.option("--run-as", default="", metavar="USER",
                  help="Run jobs as this Unix user; requires root.  [default: the worker's user; "
-                 "for root on a secure cluster, titan-job or else nobody]"),
+                 "for root, titan-job or else nobody, except on a local cluster]"),
     click.option("--sandbox-bind", "sandbox_binds", multiple=True, metavar="PATH",
                  help="Mount this path read-only in sandboxes, and keep it visible in the /tmp of "
                  "each namespace; may be repeated.",
@@ -273,7 +273,7 @@ def worker(
     if launched_in is not None:
         _tell_launcher(launched_in)
 
-    from titan.exec.config import WorkerConfig
+    from titan.exec.config import InsecureClusterError, WorkerConfig
     from titan.exec.host.allocation import find_allocation
     from titan.exec.host.resources import default_slots
     from titan.security.own_files import given
@@ -321,7 +321,10 @@ def worker(
         return
     if not temporary:  # An embedded worker must start at once, and ends with its program.
         _pin_release(data)
-    _work(config, drain_s=drain_s)
+    try:
+        _work(config, drain_s=drain_s)
+    except InsecureClusterError:
+        _work(with_job_user(config, is_insecure=True), drain_s=drain_s)
 
 
 def _pin_release(data: Path) -> None:

@@ -12,7 +12,7 @@ import contextlib
 import logging
 import random
 import socket
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Final, Protocol
 
 import msgspec
@@ -30,7 +30,7 @@ from titan.errors import (
     TitanError,
     UserError,
 )
-from titan.exec.config import WorkerConfig
+from titan.exec.config import InsecureClusterError, WorkerConfig
 from titan.exec.leader.job_access import JobAccess
 from titan.exec.leader.known_masters import KnownMasters
 from titan.wire import mixed_clusters
@@ -50,6 +50,7 @@ from titan.wire.messages import (
     Registered,
     Welcome,
 )
+from titan.wire.messages.worker import FindMasterData
 
 log = logging.getLogger(__name__)
 
@@ -93,6 +94,9 @@ class Owner(Protocol):
     async def on_channel(self, message: Message, channel: Channel) -> Message:
         """The leader wants bytes."""
 
+    async def find_master_data(self, message: FindMasterData) -> Message:
+        """The leader asks whether jobs could read a master's data."""
+
 
 class LeaderSession:
     """The connection to whichever master leads. `run` it as a task of the loop that uses it."""
@@ -101,6 +105,7 @@ class LeaderSession:
         self, config: WorkerConfig, *, hello: Hello, known: KnownMasters | None = None
     ) -> None:
         self._tls = config.tls
+        self._is_root_by_default = config.is_root_by_default
         self._is_host_given = bool(config.advertise)
         self._hello = hello
         self._known = known
@@ -229,6 +234,8 @@ class LeaderSession:
         )
         self._link = link
         try:
+            if self._is_root_by_default and link.connection.welcome.is_insecure:
+                raise InsecureClusterError
             await self._refuse_mixed(address, link.connection.welcome)
             if not link.connection.is_encrypted:
                 await self.job_access.renew(address)
@@ -331,6 +338,12 @@ class _Link(Refusing):
         early, self._early = self._early or [], None
         for message in early:
             self._owner.on_message(message)
+
+    def on_call(self, connection: Connection, message: Message) -> Awaitable[Message] | Message:
+        """Answer the leader's only question."""
+        if isinstance(message, FindMasterData):
+            return self._owner.find_master_data(message)
+        return super().on_call(connection, message)
 
     def on_note(self, connection: Connection, message: Message) -> None:
         """Take a note."""

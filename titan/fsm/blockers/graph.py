@@ -147,7 +147,7 @@ class WaitGraph:
             return [Node(SERVED, run.id)] if _serves(run, job) else ()
         self.blockers[node] = blocker
         if blocker.kind is BlockerKind.WORKER:
-            kind = job.demand, traits_of(run, job), job.nodes, job.id in run.services
+            kind = job.demand, traits_of(state, run, job), job.nodes, job.id in run.services
             return [self._rooms.setdefault(kind, Node(ROOM, run.id, job.id))]
         return _of_job(state, run, job, blocker)
 
@@ -335,7 +335,7 @@ def holders_of_room(
         if not needed.issubset(worker.capabilities):
             continue
         is_absent = worker.is_gone and state.now_ms - worker.expired_ms >= DEADLOCK_ABSENCE_MS
-        if is_absent or not accepts(worker, run, job):
+        if is_absent or not accepts(state, worker, run, job):
             continue
         if not _fits(worker, job.demand, beside=()):
             continue

@@ -29,9 +29,9 @@ from titan.spec.version_gates import Since
 from titan.spec.worker_policy import JobTraits
 
 
-def traits_with_records(run: Run, job: Job) -> JobTraits:
+def traits_with_records(state: State, run: Run, job: Job) -> JobTraits:
     """Return the job's traits, with the version of worker that finds its records."""
-    traits, progress = traits_of(run, job), progress_of(run, job)
+    traits, progress = traits_of(state, run, job), progress_of(run, job)
     if progress is not None and PLAIN_KEYS in progress.history:
         return traits._replace(worker_version=Since.STEP_KEYS)
     return traits
@@ -53,7 +53,7 @@ def is_held_task(state: State, run: Run, job: Job) -> bool:
     """Tell whether the job has old records, and no worker that could replay them may run it."""
     if not inherits_old_records(state, run, job):
         return False
-    traits = traits_of(run, job)
+    traits = traits_of(state, run, job)
     return not suits_old_worker(run, job) or not any(
         is_open_for(one, job.demand) and could_ever_fit(one, job.demand) and allows(one, traits)
         for one in filter(is_old, state.workers.values())

@@ -124,7 +124,7 @@ def assign_attempt(state: State, cmd: AssignAttempt, at: Stamp) -> Outcome:
         return _assign_ranks(turn, run, job, names=(cmd.worker, *cmd.peers))
     if job.id in run.services:
         return _assign_service(turn, run, job, worker)
-    if not accepts(worker, run, job):
+    if not accepts(state, worker, run, job):
         return Rejected("not_capable", f"the policy or version of {worker.id} excludes the job")
     refusal = _why_not(worker, job.demand, version=state.version, joins=joins)
     if refusal is not None:
@@ -181,7 +181,7 @@ def _assign_ranks(turn: Turn, run: Run, job: Job, *, names: tuple[WorkerId, ...]
     if not len(workers) == len(names) == job.nodes:
         return Rejected("invalid", f"'{job.id}' needs {job.nodes} different workers")
     for worker in workers:
-        if not worker.host or not accepts(worker, run, job):
+        if not worker.host or not accepts(state, worker, run, job):
             return Rejected("not_capable", f"worker {worker.id} cannot run a rank of '{job.id}'")
         if (refusal := _why_not(worker, job.demand, version=state.version)) is not None:
             return refusal

@@ -147,7 +147,7 @@ class Reasons:
                 return msg("waiting: {}", rates.why_not(state, costs, now_ms=state.now_ms))
 
     def _worker(self, run: Run, job: Job) -> str:
-        key = job.demand, traits_of(run, job), job.nodes
+        key = job.demand, traits_of(self.state, run, job), job.nodes
         if key not in self._by_demand:
             self._by_demand[key] = _missing(self.state, *key, capable=self._capable(*key))
         return self._by_demand[key]
@@ -178,7 +178,7 @@ class Reasons:
         for worker in self.state.workers.values():
             offer = worker.capabilities, worker.slots, *sorted(worker.resources.items())
             terms = worker.online, worker.mode, worker.policy, worker.reads, bool(worker.host)
-            kinds.setdefault((offer, terms), []).append(worker)
+            kinds.setdefault((offer, terms, worker.admins_only), []).append(worker)
         return list(kinds.values())
 
 
@@ -234,6 +234,9 @@ def _missing(
     if not capable:
         how = "" if traits.is_isolated else " without isolation"
         return f"waiting for a worker that accepts jobs of namespace {traits.namespace}{how}"
+    capable = [one for one in capable if traits.is_of_admins or not one.admins_only]
+    if not capable:
+        return "waiting for a worker that is not only for admins"
     capable = [one for one in capable if allows(one, traits)]
     if not capable:
         return "waiting for a worker of a newer release"

@@ -287,6 +287,7 @@ def worker_view(state: State, worker: Worker, *, held_max: int = LIST_PAGE_MAX) 
         ephemeral=worker.ephemeral,
         pool=worker.pool,
         policy=worker.policy,
+        admins_only=worker.admins_only,
         used=_resources_used(worker),
         host=worker.found_host or worker.host,
         version=worker.version,

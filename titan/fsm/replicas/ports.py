@@ -84,7 +84,7 @@ def refusal_everywhere(state: State, service: Service, run: Run, job: Job) -> st
     when the holder is a replica of the service itself, or of one that the same rollout replaces."""
     why = ""
     for worker in state.workers.values():
-        if not _may_take(worker, run, job):
+        if not _may_take(state, worker, run, job):
             continue
         if service.port not in state.ports.get(worker.machine, ()):
             return ""
@@ -109,7 +109,9 @@ def wait_everywhere(state: State, service: Service, run: Run, job: Job) -> str:
     """Return why the port is withheld wherever no service holds it, or ""."""
     found = []
     for worker in state.workers.values():
-        if _may_take(worker, run, job) and service.port not in state.ports.get(worker.machine, ()):
+        if _may_take(state, worker, run, job) and service.port not in state.ports.get(
+            worker.machine, ()
+        ):
             found.append(routes.withholders(state, run, job.id, target=worker, port=service.port))
             if not found[-1]:
                 return ""
@@ -120,7 +122,7 @@ def others_free(state: State, run: Run, job: Job, *, port: int, machine: str) ->
     """Return whether a worker of another machine could take the job and has the port."""
     return any(
         worker.machine != machine
-        and _may_take(worker, run, job)
+        and _may_take(state, worker, run, job)
         and port not in state.ports.get(worker.machine, {})
         and not routes.withholders(state, run, job.id, target=worker, port=port)
         for worker in state.workers.values()
@@ -132,16 +134,18 @@ def has_other_worker(state: State, attempt: Attempt) -> bool:
     run = state.runs[attempt.run]
     if state.version >= Since.KEPT_FOLDERS and is_exclusive(decode_spec(run.jobs[attempt.job])):
         return False  # its volume is here
-    return any(_may_take(worker, run, run.jobs[attempt.job]) for worker in state.workers.values())
+    return any(
+        _may_take(state, worker, run, run.jobs[attempt.job]) for worker in state.workers.values()
+    )
 
 
-def _may_take(worker: Worker, run: Run, job: Job) -> bool:
+def _may_take(state: State, worker: Worker, run: Run, job: Job) -> bool:
     demand = job.demand
     if not worker.online or worker.mode != "open" or not worker.ports[1]:
         return False
     if any(tag not in worker.capabilities for tag in demand.requirement):
         return False
-    return accepts(worker, run, job) and all(
+    return accepts(state, worker, run, job) and all(
         amount <= (worker.slots if name == "slots" else worker.resources.get(name, 0))
         for name, amount in demand.resources
     )

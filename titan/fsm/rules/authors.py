@@ -19,6 +19,7 @@ from titan.fsm.state.security import User
 from titan.fsm.state.triggers import Trigger
 from titan.fsm.state.watched import read_only
 from titan.ids import JobId
+from titan.security.permissions import MASTER, admin_certificate
 from titan.spec.version_gates import Since
 
 
@@ -36,6 +37,32 @@ def user_of(state: State, author: Author) -> User | None:
     """Return the author's user, or None once it is deleted, even if somebody has the name again."""
     user = state.trust.users.get(author.name)
     return user if user is not None and user.generation == author.generation else None
+
+
+def is_admin(state: State, author: Author) -> bool:
+    """Return whether the author is an admin now, with a token that is valid and restricts nothing."""
+    trust, user = state.trust, user_of(state, author)
+    if author.token == admin_certificate(author.name):
+        return author.token not in trust.barred
+    if user is None:
+        return author.name == MASTER.name  # reserved for clients with a master's certificate
+    if user.role != "admin" or user.may:
+        return False
+    token = trust.access.get(author.token)
+    if token is None:
+        return not author.token
+    is_restricted = token.may or token.namespaces or token.role not in ("", "admin")
+    return not is_restricted and state.now_ms < token.expires_ms
+
+
+def are_admins(state: State, found: Authors) -> bool:
+    """Return whether work with these authors is that of admins alone."""
+    return all(is_admin(state, one) for one in found)
+
+
+def _are_recorded(state: State) -> bool:
+    """A cluster with external certificates has no issuer."""
+    return state.version >= Since.AUTHORS and bool(state.trust.issuer or state.trust.master_data)
 
 
 def owner_of(work: Run | Schedule | Trigger) -> Author:
@@ -74,13 +101,13 @@ def of_attempt(state: State, attempt: Attempt) -> Authors:
 
 def of_schedule(state: State, schedule: Schedule) -> Authors:
     """Return who set the schedule, or nothing if authors are not recorded."""
-    is_known = state.version >= Since.AUTHORS and state.trust.issuer and schedule.owner
+    is_known = _are_recorded(state) and schedule.owner
     return (owner_of(schedule),) if is_known else ()
 
 
 def of_command(state: State, at: Stamp, *, by: str) -> Authors:
     """Return a command's senders, if authors are recorded. `by` is the name that the gateway verified."""
-    if state.version < Since.AUTHORS or not state.trust.issuer:
+    if not _are_recorded(state):
         return ()
     attempt = state.attempts.get(at.attempt)
     if attempt is not None:
@@ -117,5 +144,5 @@ def inherit(state: State, run: Run, authors: Authors) -> None:
     last = authors[-1]
     run.token, run.generation = last.token, last.generation
     run.authors = authors if len(authors) > 1 else ()
-    if state.version >= Since.AUTHORS and state.trust.issuer and run.owner != last.name:
+    if _are_recorded(state) and run.owner != last.name:
         run.owner, run.authors = last.name or run.owner, authors  # whatever name the job gave

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from typing import Final
 
+from titan.fsm.rules import authors
 from titan.fsm.state.features import Feature
-from titan.fsm.state.model import Demand, Job, Run, Worker
+from titan.fsm.state.model import Demand, Job, Run, State, Worker
+from titan.ids import AttemptId
 from titan.spec.call_marks import NOT_NOTED
 from titan.spec.fast_paths import LATEST_WORKER, NEW_WORKER
 from titan.spec.worker_policy import JobTraits
@@ -13,7 +15,7 @@ from titan.spec.worker_policy import JobTraits
 _TAKES_INPUTS: Final = Feature.TAKES_FILES | Feature.TAKES_RESULTS
 
 
-def traits_of(run: Run, job: Job) -> JobTraits:
+def traits_of(state: State, run: Run, job: Job) -> JobTraits:
     """Derive a job's traits from its spec, not its demand: any job can require the `sandbox` capability."""
     features, version = job.features, 0
     if features & Feature.NEEDS_WORKER_12:
@@ -24,7 +26,22 @@ def traits_of(run: Run, job: Job) -> JobTraits:
         version = 8
     elif features & Feature.NEEDS_WORKER_7 or (run.has_transient and features & _TAKES_INPUTS):
         version = NEW_WORKER
-    return JobTraits(run.namespace, bool(features & Feature.ISOLATED), version)
+    is_isolated = bool(features & Feature.ISOLATED)
+    return JobTraits(run.namespace, is_isolated, version, 0, is_of_admins(state, run, job))
+
+
+def is_of_admins(state: State, run: Run, job: Job) -> bool:
+    """Return whether only admins decided what the job runs. A debug run repeats its original's setup."""
+    found = authors.of_job(run, job)
+    if run.reconstructs is not None and (original := state.job(*run.reconstructs)) is not None:
+        found += authors.of_job(state.runs[run.reconstructs[0]], original)
+    return bool(state.trust.master_data) and authors.are_admins(state, found)
+
+
+def excluded_attempts(state: State, worker: Worker) -> list[AttemptId]:
+    """Return the live attempts that the worker must give up if it may run only those of admins."""
+    live = (state.attempts[number] for number in worker.live)
+    return [one.id for one in live if not authors.are_admins(state, authors.of_attempt(state, one))]
 
 
 def is_open_for(worker: Worker, demand: Demand) -> bool:
@@ -60,18 +77,18 @@ def is_old(worker: Worker) -> bool:
 
 def is_selective(worker: Worker) -> bool:
     """Return whether the traits of a job decide if the worker may run it."""
-    return worker.policy is not None or is_old(worker)
+    return worker.policy is not None or worker.admins_only or is_old(worker)
 
 
-def accepts(worker: Worker, run: Run, job: Job) -> bool:
+def accepts(state: State, worker: Worker, run: Run, job: Job) -> bool:
     """Return whether the worker's policy and version allow the job."""
-    if worker.policy is None and worker.reads >= LATEST_WORKER:  # nearly every assignment
-        return True
-    return not is_selective(worker) or allows(worker, traits_of(run, job))
+    return not is_selective(worker) or allows(worker, traits_of(state, run, job))
 
 
 def allows(worker: Worker, traits: JobTraits) -> bool:
     """Return whether the worker's policy and version allow a job with these traits."""
+    if worker.admins_only and not traits.is_of_admins:
+        return False
     if 0 < worker.reads < traits.worker_version:
         return False
     return worker.policy is None or not worker.policy.refuses(traits)

@@ -18,6 +18,7 @@ from titan.api.security import (
     EndSessions,
     HandOver,
     InviteUser,
+    NoteMasterData,
     RecordLogin,
     RemoveUser,
     RevokeAccessToken,
@@ -45,6 +46,7 @@ from titan.limits import (
     DURATION_MS_MAX,
     ERROR_TEXT_BYTES_MAX,
     JOIN_TOKENS_MAX,
+    MASTER_FOLDERS_MAX,
     NAME_CHARS_MAX,
     ROOTS_MAX,
     SESSIONS_ENDED_MAX,
@@ -183,6 +185,14 @@ def _why_no_certificates(state: State) -> Rejected | None:
     if not state.certificates:  # masters record their own, unless an external CA signs
         return Rejected("own_authority", "an external CA issues the certificates of this cluster")
     return None
+
+
+@handles(NoteMasterData)
+def note_master_data(state: State, cmd: NoteMasterData, _: Stamp) -> Outcome:
+    """The table is replaced, so that the leader can tell which one a worker has looked at."""
+    others = [row for row in state.trust.master_data.items() if row[0] != cmd.master]
+    state.trust.master_data = dict([*others, (cmd.master, cmd.path)][-MASTER_FOLDERS_MAX:])
+    return Applied()
 
 
 @handles(RevokeLogins)

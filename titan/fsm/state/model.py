@@ -99,6 +99,7 @@ from titan.spec.versions import (
     Since10,
     Since11,
     Since12,
+    Since13,
 )
 from titan.spec.worker_policy import WorkerPolicy
 
@@ -391,6 +392,7 @@ class Worker(msgspec.Struct, kw_only=True):
     suspended: Since11[tuple[AttemptId, ...]] = ()  # the latest, which must not get SIGTERM
     publish_ports: Since11[tuple[int, int]] = (0, 0)  # first and last that it may publish
     published: Since11[tuple[PublishedPort, ...]] = ()
+    admins_only: Since13[bool] = False  # its jobs could read a master's data
 
     @property
     def is_overdue(self) -> bool:

@@ -30,6 +30,7 @@ from titan.spec.versions import (
     Since10,
     Since11,
     Since12,
+    Since13,
 )
 from titan.spec.worker_policy import WorkerPolicy
 
@@ -406,6 +407,7 @@ class Pool(msgspec.Struct, kw_only=True):
     time_limit_ms: Since7[int] = 0  # of each worker; 0: none
     offered_ms: Since7[int] = 0  # the time for jobs that its newest worker came with; 0: unknown
     is_detached: Since8[bool] = False  # after a restore: the original cluster may still own it
+    admins_only: Since13[bool] = False  # as its newest worker is
 
     def __repr__(self) -> str:
         return f"Pool({self.name!r}, {self.provider}, {self.workers_min}–{self.workers_max})"

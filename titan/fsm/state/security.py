@@ -9,7 +9,7 @@ import msgspec
 from titan.api.backups import EncryptedKeyring
 from titan.api.sign_in import Provider
 from titan.spec.scopes import Scope
-from titan.spec.versions import Since4, Since6, Since7, Since8
+from titan.spec.versions import Since4, Since6, Since7, Since8, Since13
 from titan.spec.worker_policy import WorkerPolicy
 
 ANYBODY: Final = "*"  # the next one whom the provider of sign-ins calls so is this person
@@ -106,3 +106,5 @@ class Trust(msgspec.Struct, kw_only=True):
     # See `security/former.py`.
     former: Since8[dict[str, tuple[Scope, ...]]] = msgspec.field(default_factory=dict)
     former_used: Since8[int] = 0  # how many of them the last search kept
+    # The data directories of masters by ID, oldest first. A removed master leaves its keys behind.
+    master_data: Since13[dict[str, bytes]] = msgspec.field(default_factory=dict)

@@ -235,7 +235,7 @@ def _of_worker(state: State, run: Run, job: Job, *, name: str, volume: Volume) -
         return Obstacle(name, f"it is on {which}, which is {worker.mode}", f"opening {which}")
     if not worker.has_volumes:
         return Obstacle(name, f"it is on {which}, which is outdated", f"upgrading {which}")
-    if not accepts(worker, run, job) or not _could_run(worker, job):
+    if not accepts(state, worker, run, job) or not _could_run(worker, job):
         remedy = f"other requirements, or moving it: titan volumes snapshot {name}, then restore"
         return Obstacle(name, f"it is on {which}, which cannot run this job", remedy)
     return None

@@ -105,7 +105,7 @@ def _inputs(run: Run, job: Job) -> bytes:
 def _has_room(state: State, worker: Worker, attempt: Attempt) -> bool:
     """Its quota and its port may have gone to other jobs. Its rate was paid when it started."""
     run = state.runs[attempt.run]
-    if not accepts(worker, run, run.jobs[attempt.job]):
+    if not accepts(state, worker, run, run.jobs[attempt.job]):
         return False
     if worker.mode == "draining" or lookups.is_held(state, run) or claims.is_queued(state, run.id):
         return False

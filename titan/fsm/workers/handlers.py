@@ -37,7 +37,7 @@ from titan.fsm.kernel.outcomes import Applied, Outcome, Rejected
 from titan.fsm.kernel.slices import Sliced, parts_of
 from titan.fsm.replicas import routes, unconfirmed
 from titan.fsm.replicas.deployments import is_own_job
-from titan.fsm.rules.worker_policies import traits_of
+from titan.fsm.rules.worker_policies import excluded_attempts, traits_of
 from titan.fsm.services import handlers as services
 from titan.fsm.sharing import claims
 from titan.fsm.state.features import Feature
@@ -82,7 +82,8 @@ def join_worker(state: State, cmd: JoinWorker, at: Stamp) -> Outcome:
             return refusal
     if worker is not None and (refusal := adoption.why_not_yet(state, worker)):
         return refusal
-    if refusal := _why_volumes_wait(state, cmd):
+    excluded = excluded_attempts(state, worker) if worker is not None and cmd.admins_only else []
+    if refusal := _why_volumes_wait(state, cmd) or attempts.why_not_lost(state, excluded):
         return refusal
     turn = Turn(state, at)
     if worker is None:
@@ -100,7 +101,9 @@ def join_worker(state: State, cmd: JoinWorker, at: Stamp) -> Outcome:
         _begin_new_life(turn, worker, cmd)
     worker.name = cmd.name
     worker.capabilities = cmd.capabilities
-    worker.policy = cmd.policy
+    worker.policy, worker.admins_only = cmd.policy, cmd.admins_only
+    for attempt in filter(None, map(state.attempts.get, excluded)):
+        attempts.release(turn, attempt, cause="drained")
     worker.slots = cmd.slots
     if worker.resources != cmd.resources:
         worker.resources = cmd.resources
@@ -164,7 +167,8 @@ def _keeps(state: State, cmd: JoinWorker, number: AttemptId) -> bool:
         return False
     attempt = state.attempts[number]
     run = state.runs[attempt.run]
-    return cmd.policy is None or not cmd.policy.refuses(traits_of(run, run.jobs[attempt.job]))
+    job = run.jobs[attempt.job]
+    return cmd.policy is None or not cmd.policy.refuses(traits_of(state, run, job))
 
 
 def _begin_new_life(turn: Turn, worker: Worker, cmd: JoinWorker) -> None:

@@ -304,6 +304,7 @@ def joined(turn: Turn, worker: Worker, launch_id: str) -> None:
     pool = turn.state.pools[launch.pool]
     if launch.state != JOINED and launch.revision == pool.revision:
         pool.offered_ms = worker.ends_ms and max(1, worker.ends_ms - turn.at.now_ms)
+        pool.admins_only = worker.admins_only and pool.provider != "ssh"  # whose hosts differ
     launch.state, launch.worker = JOINED, worker.id
     launch.is_queued, launch.message = False, ""
     worker.launch, worker.pool = launch.id, launch.pool

@@ -50,6 +50,7 @@ from titan.limits import (
     CARRIED_NEAR_BYTES_MAX,
     DISTANT_WORKER_S,
     DURATION_MS_MAX,
+    FIND_MASTER_DATA_S,
     RESTART_TIMEOUT_S_MAX,
     ROUND_TRIP_PAUSE_S,
     ROUND_TRIP_SAMPLES,
@@ -100,7 +101,7 @@ from titan.wire.messages import (
 )
 from titan.wire.messages.discovery import ServiceRoutes, WatchServices
 from titan.wire.messages.transient import FetchResult, ResultLost, ResultsFound, ServesResults
-from titan.wire.messages.worker import WorkerCounts
+from titan.wire.messages.worker import FindMasterData, MasterDataFound, WorkerCounts
 
 if TYPE_CHECKING:
     from titan.master.blobs.keeper import BlobKeeper
@@ -152,6 +153,9 @@ class WorkerSession(Refusing):
         self.watch: WatchServices | None = None  # what its service proxy reported last
         self.routes: ServiceRoutes | None = None  # the answer to that
         self.copies: dict[AttemptId, Manifest] = {}  # transient results that it gets from others
+        self.finds_master_data = False  # a worker of 0.7.0 does not
+        self.admins_only = False  # by its last look
+        self._looked_at: Mapping[str, bytes] = {}
 
     def on_call(self, connection: Connection, message: Message) -> Awaitable[Message] | Message:
         """A worker calls once: to register."""
@@ -230,6 +234,18 @@ class WorkerSession(Refusing):
             if self._is_quiet:
                 self._is_quiet = False
                 self.connection.expect_quiet(0)
+
+    def has_looked_at(self, master_data: Mapping[str, bytes]) -> bool:
+        """Whether `admins_only` accounts for these masters, as far as the worker can tell."""
+        return not self.finds_master_data or self._looked_at == master_data
+
+    async def look_at(self, master_data: Mapping[str, bytes]) -> None:
+        """Ask the worker whether its jobs could read the data of a master. Raises `TitanError`."""
+        assert self.connection is not None
+        asked = FindMasterData(paths=tuple(dict.fromkeys(master_data.values())))
+        found = await self.connection.call(asked, timeout_s=FIND_MASTER_DATA_S)
+        self.admins_only = not isinstance(found, MasterDataFound) or found.is_readable
+        self._looked_at = master_data
 
     def answer_heartbeat(self, quiet_ms: int) -> None:
         """Let the worker be silent for a time, or else measure its distance now and then."""
@@ -318,6 +334,11 @@ class WorkerSessions:
 
     async def register(self, session: WorkerSession, message: Register) -> Registered:
         """Commit that the worker is here, then tell it what is still its own (flow 10)."""
+        session.finds_master_data = message.finds_master_data
+        while not session.has_looked_at(master_data := self._state.trust.master_data):
+            await session.look_at(master_data)
+            if session.connection is None or session.connection.is_closed:
+                raise ConnectionLost("the worker has disconnected")
         self._refuse_double(session, message)
         self._refuse_captured(message)
         session.worker, session.incarnation = message.worker, message.incarnation
@@ -368,6 +389,7 @@ class WorkerSessions:
             name=message.name,
             capabilities=message.capabilities,
             policy=policy,
+            admins_only=session.admins_only,
             slots=message.slots,
             resources=message.resources,
             holds=message.holds,
@@ -431,7 +453,7 @@ class WorkerSessions:
         run = state.runs[attempt.run]
         job = run.jobs[attempt.job]
         is_old = session.reads < LATEST_WORKER
-        if is_old and session.reads < traits_with_records(run, job).worker_version:
+        if is_old and session.reads < traits_with_records(state, run, job).worker_version:
             assert session.offers is not None
             self._describe(session, session.offers)  # the state does not know its version yet
             self._insist(session, ReleaseAttempt(attempt=attempt.id, cause="retracted"))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import os
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
@@ -36,6 +37,11 @@ if TYPE_CHECKING:
     from titan.security.credentials import Credentials
 
 
+def data_path(config: MasterConfig) -> bytes:
+    """Return the path at which a worker that shares the master's files finds its data."""
+    return os.fsencode(config.data_dir.resolve())
+
+
 @dataclass(eq=False)
 class MasterStatus:
     """`is_real`: false in a simulation, which has no machine to look at."""
@@ -55,13 +61,15 @@ class MasterStatus:
     def __post_init__(self) -> None:
         self.http_address = self.config.http  # with the real port once it is bound
         self._troubles = OwnTroubles(self.config.data_dir, certificates=self._certificates)
+        is_secure = self.is_real and self.credentials is not None and not self.config.is_lenient
+        self._data_path = data_path(self.config) if is_secure else b""
 
     def serve(self, message: GetCluster, caller: Caller) -> Reply:
         """Another master hears of this one alone, a client of all."""
         if caller.forwarded and message.files_at:
             return self.members.lacking_files(message.files_at)
         if caller.forwarded:
-            return self._own_info()
+            return self.for_masters()
         return self._with_original() if message.finds_original else self._cluster()
 
     async def _with_original(self) -> ClusterInfo:
@@ -79,7 +87,8 @@ class MasterStatus:
 
     async def _cluster(self) -> ClusterInfo:
         status = self.member.raft.status
-        others = await self.member.peers.infos()
+        infos = await self.member.peers.infos()
+        others = [msgspec.structs.replace(one, data_path=b"") for one in infos]
         return ClusterInfo(
             cluster_id=self.replica.state.cluster_id,
             leader=status.leader,
@@ -105,6 +114,10 @@ class MasterStatus:
         """Return the URL of this master's dashboard without a proxy, or "" if it serves none."""
         is_open = self.credentials is None or self.config.is_lenient
         return self.http_address and f"{'http' if is_open else 'https'}://{self.http_address}/"
+
+    def for_masters(self) -> MasterInfo:
+        """Return this master's status with what only other masters hear."""
+        return msgspec.structs.replace(self._own_info(), data_path=self._data_path)
 
     def _own_info(self) -> MasterInfo:
         status, round_trips_s = self.member.raft.status, self.member.transport.round_trips_s()

@@ -138,7 +138,8 @@ class LocalProvider(Provider):
             raise ProviderFailed(f"cannot start a process: {error.strerror}") from None
 
     def _start(self, folder: Folder, order: WorkerOrder) -> None:
-        folder.path.mkdir(parents=True, mode=0o750)
+        folder.path.mkdir(parents=True, mode=0o751)  # for jobs that run as another user
+        folder.log.touch(mode=0o640)
         token_file = folder.path / "token"
         write_token(order, token_file)
         command = worker_command(

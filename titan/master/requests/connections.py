@@ -136,6 +136,7 @@ class Connections:
             masters=tuple(MasterInfo(id="", address=address) for address in members),
             unreached=tuple(address for address in members if address not in reached),
             address=self.member.identity.address,
+            is_insecure=self.local_users is None and not connection.is_encrypted,
         )
         if self.security is not None:
             if hello.role == ROLE_JOINER and connection.is_encrypted:

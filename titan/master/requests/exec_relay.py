@@ -33,7 +33,7 @@ from titan.master.leader.elections import CurrentLeadership
 from titan.master.peers.forwarding import LeaderForwarding, pass_on
 from titan.master.state.proposer import Proposer, write_done
 from titan.master.state.replica import Replica
-from titan.security.permissions import EVERYBODY, JobScope, Principal, need
+from titan.security.permissions import ADMIN, EVERYBODY, JobScope, Principal, need
 from titan.spec.file_names import readable
 from titan.spec.scopes import EXEC, covers, scopes_in
 from titan.wire.channel import Stream
@@ -48,7 +48,7 @@ def authorize(state: State, message: Exec, by: Principal) -> Exec:
     """Return the request in the name of its caller. Raises `AccessDenied`, `NotFound`."""
     run, job = _job(state, message.namespace, message.run, message.job)
     if by is EVERYBODY:
-        return replace(message, token="")
+        return replace(message, token="", is_admin=True)
     by = by.within(run.namespace)
     if run.reconstructs is not None and job.id == next(iter(run.jobs)):
         run, job = _job(state, run.namespace, *run.reconstructs)  # it has the original's secrets
@@ -59,7 +59,22 @@ def authorize(state: State, message: Exec, by: Principal) -> Exec:
     else:
         scope = job_identity.renewed(state, by).job or by.job
         _check_job(state, run, theirs, scope, reconstructs=bool(message.debug_run))
-    return replace(message, who=by.signed(message.who), owner=by.name, token=by.token)
+    who, is_admin = by.signed(message.who), _is_admin(state, by)
+    return replace(message, who=who, owner=by.name, token=by.token, is_admin=is_admin)
+
+
+def _is_admin(state: State, by: Principal) -> bool:
+    if by.job is None:
+        return ADMIN in by.rights
+    return authors.are_admins(state, authors.of_attempt(state, state.attempts[by.job.attempt]))
+
+
+def _check_worker(state: State, run: Run, job: Job, message: Exec) -> None:
+    worker = state.workers.get(_worker_of(state, run, job, message.attempt))
+    if worker is not None and worker.admins_only and not message.is_admin:
+        raise AccessDenied(
+            f"only admins may exec on worker {worker.id}, whose jobs could read a master's data"
+        )
 
 
 def _check_job(
@@ -145,6 +160,7 @@ class ExecRelay:
             message = replace(message, attempt=first)
         elif not message.is_resumed:
             await self._audit(message)
+        _check_worker(self._replica.state, run, job, message)
         worker = self._connection(run, job, message.attempt)
         is_live = message.attempt in self._replica.state.attempts
         order = replace(message, run=run.id, job=job.id, is_live=is_live, token="")

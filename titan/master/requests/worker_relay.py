@@ -18,6 +18,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from titan.errors import ConnectionLost, NotLeader
+from titan.limits import FIND_MASTER_DATA_S
 from titan.master.blobs.keeper import BlobKeeper
 from titan.master.peers.forwarding import pass_on
 from titan.wire.channel import Channel
@@ -117,6 +118,10 @@ class _FromLeader(Refusing):
 
     def __init__(self, worker: Connection) -> None:
         self._worker = worker
+
+    def on_call(self, connection: Connection, message: Message) -> Awaitable[Message]:
+        """Relay the leader's question."""
+        return self._worker.call(message, timeout_s=FIND_MASTER_DATA_S)
 
     def on_note(self, connection: Connection, message: Message) -> None:
         """Relay the leader's orders to the worker."""

@@ -62,7 +62,15 @@ from titan.security.keyring import (
     unpacked,
 )
 from titan.security.own_files import holder_by_subject
-from titan.security.permissions import EVERYBODY, MASTER, ON_MASTER, ROLES, Principal, signature
+from titan.security.permissions import (
+    EVERYBODY,
+    MASTER,
+    ON_MASTER,
+    ROLES,
+    Principal,
+    admin_certificate,
+    signature,
+)
 from titan.security.seals import Seals
 from titan.security.tokens import JOIN, Token, matches
 from titan.wire.connection import Connection
@@ -536,7 +544,8 @@ class Security:
                 policy=holder.policy,
             )
         if holder.role == "admin":  # a certificate of the company says so
-            return Principal(holder.id, ROLES["admin"], "certificate")
+            token = "" if holder.id in self._state().trust.users else admin_certificate(holder.id)
+            return Principal(holder.id, ROLES["admin"], "certificate", token=token)
         if holder.since > self._state().index:
             raise Unavailable("this master has not caught up with the login yet")
         user = self._state().trust.users.get(holder.id)

@@ -131,9 +131,9 @@ class RunServices:
             if worker:
                 holds.append((worker, job.demand))
             elif not job.state.is_over and not service.of:  # jobs wait for the first replica only
-                services.append((job.demand, traits_of(run, job), 1))
+                services.append((job.demand, traits_of(self._state, run, job), 1))
         asks = {
-            (job.demand, traits_of(run, job), job.nodes): None
+            (job.demand, traits_of(self._state, run, job), job.nodes): None
             for job in islice(run.jobs.values(), SERVICE_RUN_JOBS_MAX)
             if not job.state.is_over and job.id not in run.services and asks_for_worker(job)
         }

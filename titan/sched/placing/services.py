@@ -155,7 +155,8 @@ class ServicePlacement:
         job = most[-1]  # the newest, so never the declared job
         if len(most) < 2 or quotas.why_not(state, run, job) or pause_over(state, run):
             return None
-        need = need_of(job.demand, borrows=Borrows.NOTHING, traits=traits_of(run, job))
+        traits = traits_of(self._state, run, job)
+        need = need_of(job.demand, borrows=Borrows.NOTHING, traits=traits)
         has_better = any(
             len(by_worker.get(load.id, ())) <= len(most) - 2
             and filters.trace(load, need) is None

@@ -46,6 +46,7 @@ SETTLING: Final = "settling"  # the queue may pass by itself
 _GROUPS_TRIED_MAX: Final = 4000  # of equally filled workers, by all demands together
 _GROUPS_MIN: Final = 4  # by each demand
 POLICY: Final = "a policy that accepts it"  # cannot be the name of a resource
+FOR_ADMINS: Final = "a user that cannot read a master's data"
 
 
 class Member(msgspec.Struct, frozen=True, kw_only=True):
@@ -138,9 +139,11 @@ def decide(seen: Situation) -> Decisions:
 
 
 def pool_lacks(pool: Pool, need: Need) -> str:
-    """What a new worker of the pool lacks: a tag, a resource, `POLICY` or `TIME_LIMIT`; "" if nothing."""
+    """What a new worker of the pool lacks: a tag, a resource, `POLICY`, `FOR_ADMINS` or `TIME_LIMIT`."""
     if pool.policy is not None and pool.policy.refuses(need.traits):
         return POLICY
+    if pool.admins_only and not (need.traits and need.traits.is_of_admins):
+        return FOR_ADMINS
     lack = lacks(need, capabilities=offered(pool), slots=pool.slots, resources=pool.resources)
     return lack or (TIME_LIMIT if 0 < pool_time_ms(pool) <= need.time_ms else "")
 

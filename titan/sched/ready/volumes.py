@@ -102,7 +102,8 @@ class VolumeJobs:
         # A port or a rate limit may keep back one job alone.
         alone = job.seq if job.id in run.services or job.features & Feature.RATED else None
         demand = own_demand(self._state, run, job)
-        kind = (*volumes, demand, flow_of(self._state, run), traits_with_records(run, job), alone)
+        traits = traits_with_records(self._state, run, job)
+        kind = (*volumes, demand, flow_of(self._state, run), traits, alone)
         known = self.waiting.get((run.id, job.id))
         if known is None or known[0] != entry or known[1].kind != kind:
             self.leave(run.id, job.id)

@@ -24,7 +24,7 @@ from titan.limits import WHY_WORKERS_MAX
 from titan.sched.demand import Need
 from titan.sched.explain_types import NOTHING, Binding, PoolVerdict, Remedy, Verdict, Why
 from titan.sched.planner import Planner
-from titan.sched.pools.autoscale import POLICY, Standing, pool_lacks
+from titan.sched.pools.autoscale import FOR_ADMINS, POLICY, Standing, pool_lacks
 from titan.sched.ready.lane import Lane
 from titan.sched.ready.volumes import is_tied
 from titan.sched.reserving.lineage import tasks_above
@@ -44,6 +44,8 @@ from titan.spec.messages import amount_of, quantity, resource_name
 from titan.spec.namespaces import as_option
 
 _FILTERS = ("", "slots", "room", "closed", "size", "policy", "tags")  # closest match first
+_ADMINS_ONLY = "only the work of admins, because jobs there could read a master's data"
+_FOR_OTHERS = "a worker on another machine, or one whose jobs run as another user than the master"
 
 
 def why(
@@ -394,6 +396,9 @@ def _ranks(sample: Sample, need: Need, *, ahead: int) -> Binding:
 def _excluded(need: Need, refusals: set[str]) -> Binding:
     if "version" in refusals:
         return Binding("version", "the capable workers are too old for this job: upgrade one")
+    if filters.ADMINS in refusals:
+        text = f"the capable workers take {_ADMINS_ONLY}"
+        return Binding(filters.ADMINS, text, Remedy(kind="worker", text=_FOR_OTHERS))
     if "isolation" in refusals:
         text = "the capable workers require isolation: set `isolation` to sandbox or container"
         return Binding("isolation", text)
@@ -469,6 +474,8 @@ def _refusal_text(load: WorkerLoad, need: Need, refusal: filters.Refusal) -> str
         return f"does not offer {code}"
     if refusal.filter == "policy" and code == "version":
         return "is too old for this job"
+    if refusal.filter == "policy" and code == filters.ADMINS:
+        return f"takes {_ADMINS_ONLY}"
     if refusal.filter == "policy":
         return "requires isolation" if code == "isolation" else f"does not serve {_namespace(need)}"
     if code == filters.LENT:
@@ -510,6 +517,8 @@ def _pools(state: State, need: Need, standings: Mapping[str, Standing]) -> tuple
             found.append(
                 PoolVerdict(name, False, "lacks", f"its workers accept only {pool.policy}")
             )
+        elif lack == FOR_ADMINS:
+            found.append(PoolVerdict(name, False, "lacks", f"its workers take {_ADMINS_ONLY}"))
         elif lack == filters.TIME_LIMIT:
             found.append(PoolVerdict(name, False, lack, time_limits.pool_time(pool, need)))
         elif lack:

@@ -19,6 +19,7 @@ from titan.spec.worker_policy import JobTraits
 
 LENT: Final = "lent"  # in place of a resource: waiting tasks are in the way
 TIME_LIMIT: Final = "time_limit"  # in place of a resource: the job would outlast the worker
+ADMINS: Final = "admins"  # the worker's jobs could read a master's data
 CARD_RESOURCES: Final = (GPUS, MEMORY, MILLI)  # what a job takes of these depends on the worker
 _FILLED: Final = ("memory_mb", *CARD_RESOURCES)  # also by a process that waits
 
@@ -43,21 +44,24 @@ def lacks_tags(capabilities: tuple[str, ...], requirement: tuple[str, ...]) -> s
 
 
 def policy_refuses(load: WorkerLoad, need: Need) -> str:
-    """`namespace` or `isolation` if the worker's policy excludes the job; `version` if it is too old."""
+    """`namespace`, `isolation` or `admins` if the worker excludes the job; `version` if it is too old."""
     return refuses(load, need.traits)
 
 
 def refuses(load: WorkerLoad, traits: JobTraits | None) -> str:
-    """The same for any job with these traits. A job of unknown traits is refused by both."""
+    """The same for any job with these traits. A job of unknown traits is refused by all."""
     if load.policy is not None and (code := load.policy.refuses(traits)):
         return code
+    if load.admins_only and not (traits and traits.is_of_admins):
+        return ADMINS
     is_too_old = load.old_version and (traits is None or load.old_version < traits.worker_version)
     return "version" if is_too_old else ""
 
 
 def is_unfit(load: WorkerLoad, need: Need) -> bool:
     """Whether the worker lacks a capability, or its policy or version excludes the job."""
-    if (load.policy is not None or load.old_version) and policy_refuses(load, need):
+    is_selective = load.policy is not None or load.old_version or load.admins_only
+    if is_selective and policy_refuses(load, need):
         return True
     return bool(lacks_tags(load.capabilities, need.requirement))
 

@@ -37,6 +37,7 @@ class WorkerLoad:
     """Capacity of one worker. `Fleet` alone changes it."""
 
     __slots__ = (
+        "admins_only",
         "capabilities",
         "cards",
         "clock",
@@ -83,6 +84,7 @@ class WorkerLoad:
         self.serial = serial
         self.capabilities: tuple[str, ...] = tags_of(worker)
         self.policy = worker.policy
+        self.admins_only = worker.admins_only
         self.old_version = worker.reads if is_old(worker) else 0
         self.ends_ms = worker.ends_ms
         self.clock = clock
@@ -103,6 +105,7 @@ class WorkerLoad:
         self.offer = (
             *(worker.capabilities, len(self.capabilities), self.slots, *self.totals.items()),
             *(self.offers_services, self.mode, self.policy, self.old_version, self.ends_ms),
+            self.admins_only,
         )
         self.closed_as: str | None = None  # under which `Fleet.kinds` lists it
         self.rests_until_ms = 0

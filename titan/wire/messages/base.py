@@ -97,6 +97,7 @@ class MasterInfo(Message, frozen=True, kw_only=True, tag="master"):
     release: str = ""
     supports: int = 0  # its `version` without a hold
     has_hold_option: bool = False  # it was started with --hold-version
+    data_path: bytes = b""  # its data directory; only between the masters of a secure cluster
 
 
 class Welcome(Message, frozen=True, kw_only=True, tag="welcome"):
@@ -112,6 +113,7 @@ class Welcome(Message, frozen=True, kw_only=True, tag="welcome"):
     cluster_version: int = 0  # at least that of the floor, to which a leader raises it first
     age: int = 0  # tells restored copies, which keep the cluster's id, apart; 0: never restored
     unreached: tuple[str, ...] = ()  # members to which this master has no connection
+    is_insecure: bool = False  # it admits everybody who can reach it
 
 
 class Ok(Message, frozen=True, kw_only=True, tag="ok"):

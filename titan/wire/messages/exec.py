@@ -46,6 +46,7 @@ class Exec(Scoped, frozen=True, kw_only=True, tag="exec"):
     owner: str = ""
     token: str = ""
     is_live: bool = False  # the attempt has not ended
+    is_admin: bool = False  # the caller is one, or a job of admins
 
     def __repr__(self) -> str:
         return f"<exec in {self.run}/{self.job}>"

@@ -54,6 +54,7 @@ class Register(Message, frozen=True, kw_only=True, tag="worker.register"):
     port_uses: tuple[PortUse, ...] = ()  # the last replica on each of its ports
     publish_ports: tuple[int, int] = (0, 0)  # first and last that it may publish
     has_addresses: bool = False  # a `WatchServices` follows
+    finds_master_data: bool = False  # it answers `FindMasterData`
 
 
 class Registered(Message, frozen=True, kw_only=True, tag="worker.registered"):
@@ -332,6 +333,18 @@ class NextHeartbeat(Message, frozen=True, kw_only=True, tag="worker.next_heartbe
     """Note. The worker may be silent for so long, or until the leader's next note."""
 
     after_ms: int
+
+
+class FindMasterData(Message, frozen=True, kw_only=True, tag="worker.find_master_data"):
+    """Call → `MasterDataFound`, also during the registration. `paths`: the masters' data directories."""
+
+    paths: tuple[bytes, ...]
+
+
+class MasterDataFound(Message, frozen=True, kw_only=True, tag="worker.master_data_found"):
+    """Whether the worker's jobs could read a master's data."""
+
+    is_readable: bool
 
 
 class MastersAre(Message, frozen=True, kw_only=True, tag="worker.masters"):

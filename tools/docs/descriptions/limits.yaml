@@ -874,6 +874,8 @@ Master internals:
   SCAN_TIMEOUT_S: Project scan timeout
   SPANS_SENT_AT_ONCE: Spans per export request
   NOTICES_SENT_AT_ONCE: Concurrent notification deliveries
+  FIND_MASTER_DATA_S: Time for a worker to find out whether its jobs could read a master's data
+  MASTER_FOLDERS_MAX: Data directories of present and former masters that workers look for
   DROPPED_KEYS_MAX: Deleted keys tracked
   SIGN_IN_KNOWN_MAX: Users and addresses tracked for login throttling
   SIGN_IN_HASHES_MAX: Concurrent password hashes
