@@ -49,7 +49,8 @@ def join(world, *, admins_only=True, **fields):
 
 
 def submit(world, owner, *jobs, token=""):
-    world.apply_entry(SubmitRun(run=RUN, name="p", jobs=jobs, owner=owner), token=token)
+    command = SubmitRun(run=RUN, name="p", jobs=jobs, owner=owner)
+    world.apply_entry(command, client="c", request=1, token=token)
     return world.state.runs[RUN]
 
 

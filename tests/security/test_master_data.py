@@ -127,7 +127,7 @@ def pooled(request, monkeypatch):
 async def test_a_local_pool_runs_a_submitters_job_only_as_another_user(pooled, ends, tmp_path):
     await as_admin(pooled, "pools", "set", "here", "--tag", "POOL")
     try:
-        assert await peek(pooled, "ann", tmp_path, tags=["POOL"]) == ends
+        assert await peek(pooled, "ann", tmp_path, worker_tags=["POOL"]) == ends
     finally:
         end_launched(pooled.folder / "master")
 
@@ -154,4 +154,4 @@ async def test_a_master_that_joins_beside_a_worker_ends_the_jobs_of_submitters(a
     assert await outcome(apart, runs["ann"]) == "admins"
     async with apart.client("admin") as admin:
         (job,) = await admin.list_jobs(runs["admin"])
-    assert (job.state.value.lower(), job.attempts) == ("running", 1)
+    assert (job.state.lower(), job.attempts) == ("running", 1)

@@ -72,7 +72,7 @@ NO_QUESTIONS = {
     *("YouAre", "SignInBegun", "SignInPending", "BeginSignIn", "FinishSignIn", "Restarting"),
     *("NextHeartbeat", "SecretsChanged", "EndObject", "RunOver"),
     *("Retract", "SlotsLent", "Confirmed", "LeaveNow", "MastersAre", "AuthoritiesAre"),
-    *("LackingFiles", "Sealed", "SignInLink"),
+    *("LackingFiles", "Sealed", "SignInLink", "FindMasterData", "MasterDataFound"),
 }
 
 

@@ -33,10 +33,12 @@ from titan.wire.messages import (
     EndObject,
     Exec,
     FetchLeftFiles,
+    FindMasterData,
     Heartbeat,
     KillAttempt,
     LeaveNow,
     Leaving,
+    MasterDataFound,
     Message,
     OwnTrouble,
     ReadLog,
@@ -51,7 +53,7 @@ from titan.wire.messages import (
 from titan.wire.messages.discovery import ServiceRoutes
 from titan.wire.messages.transient import DropCopies, FetchResult, KeepResults, UploadResult
 from titan.wire.messages.volumes import VolumeTasks
-from titan.wire.messages.worker import FindMasterData, MasterDataFound, WorkerCounts
+from titan.wire.messages.worker import WorkerCounts
 from titan.wire.own_troubles import OwnTroubles, Validity
 
 if TYPE_CHECKING:

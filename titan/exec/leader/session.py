@@ -41,6 +41,7 @@ from titan.wire.handler import Refusing
 from titan.wire.leader_watch import LeaderWatch
 from titan.wire.messages import (
     ROLE_CLIENT,
+    FindMasterData,
     Heartbeat,
     Hello,
     MastersAre,
@@ -50,7 +51,6 @@ from titan.wire.messages import (
     Registered,
     Welcome,
 )
-from titan.wire.messages.worker import FindMasterData
 
 log = logging.getLogger(__name__)
 

@@ -41,7 +41,7 @@ from titan.fsm.results import tolerance
 from titan.fsm.rules import ranks
 from titan.fsm.rules.retry_policy import decode_spec, encode_spec, policy_of
 from titan.fsm.rules.shared_slots import could_share, overlap_of
-from titan.fsm.rules.worker_policies import accepts
+from titan.fsm.rules.worker_policies import accepts, is_of_admins
 from titan.fsm.secrets import earlier
 from titan.fsm.secrets import uses as secrets
 from titan.fsm.sharing import keyed_objects, quotas, rates
@@ -122,6 +122,8 @@ def assign_attempt(state: State, cmd: AssignAttempt, at: Stamp) -> Outcome:
         return turn.done(0)
     if job.nodes > 1 or cmd.peers:
         return _assign_ranks(turn, run, job, names=(cmd.worker, *cmd.peers))
+    if worker.admins_only and not is_of_admins(state, run, job):
+        return Rejected("not_capable", f"worker {worker.id} takes only the work of admins")
     if job.id in run.services:
         return _assign_service(turn, run, job, worker)
     if not accepts(state, worker, run, job):

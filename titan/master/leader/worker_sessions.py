@@ -82,11 +82,13 @@ from titan.wire.messages import (
     AttemptEnded,
     AttemptReleased,
     Confirmed,
+    FindMasterData,
     GetBlob,
     Goodbye,
     Heartbeat,
     LeaveNow,
     Leaving,
+    MasterDataFound,
     MastersAre,
     Message,
     NextHeartbeat,
@@ -101,7 +103,7 @@ from titan.wire.messages import (
 )
 from titan.wire.messages.discovery import ServiceRoutes, WatchServices
 from titan.wire.messages.transient import FetchResult, ResultLost, ResultsFound, ServesResults
-from titan.wire.messages.worker import FindMasterData, MasterDataFound, WorkerCounts
+from titan.wire.messages.worker import WorkerCounts
 
 if TYPE_CHECKING:
     from titan.master.blobs.keeper import BlobKeeper
