@@ -224,7 +224,7 @@ async def _workers(world: World, *, has_edge: bool) -> AsyncIterator[dict[str, M
     tags = {f"web-{number + 1}": "WEB" for number in range(REPLICAS)}
     for name, tag in (tags | ({"edge": "EDGE"} if has_edge else {})).items():
         command = [*base, "--name", name, "--tag", tag]
-        found[name] = Member(name, command, home=world.cluster.home, env={})
+        found[name] = Member(name, command, home=world.cluster.home, env={"TITAN_RUN_AS": "root"})
     with tempfile.TemporaryDirectory(prefix="titan-shop-") as folder:
         command = [*base, "--name", "stores", "--tag", "STORES"]
         if os.geteuid() == 0:  # PostgreSQL does not run as root

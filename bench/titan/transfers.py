@@ -38,7 +38,7 @@ def _commands(network: Namespaces) -> list[list[str]]:
     for place, (tag, options) in zip(network.places[MASTERS:], WORKERS.items(), strict=True):
         host = place.address.rpartition(":")[0]
         commands.append(["worker", "--masters", masters, "--advertise", host, "--tag", tag])
-        commands[-1] += ["--container-engine", "none", *options]
+        commands[-1] += ["--container-engine", "none", "--run-as", "root", *options]
     return commands
 
 

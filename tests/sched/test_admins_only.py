@@ -50,7 +50,7 @@ def join(world, *, admins_only=True, **fields):
 
 def submit(world, owner, *jobs, token=""):
     command = SubmitRun(run=RUN, name="p", jobs=jobs, owner=owner)
-    world.apply_entry(command, client="c", request=1, token=token)
+    world.apply_entry(command, token=token)
     return world.state.runs[RUN]
 
 

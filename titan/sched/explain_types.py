@@ -71,7 +71,7 @@ class Why(msgspec.Struct, frozen=True, kw_only=True):
     """Why a job does not run. `code` names the binding reason, `change` what would start it.
 
     Codes: over, running, queued_on_worker, settling, gate, subrun, parents, delay, retry, placing, next,
-    no_workers, capability, namespace, isolation, version,
+    no_workers, capability, namespace, isolation, admins, version,
     size, nodes, port, no_services, offline, no_session, cordoned, draining, resting,
     disk_full, building,
     affinity, lent, lock, returning, suspended, lenders, circle, disconnected,

@@ -258,6 +258,7 @@ class Since:
     LASTING_SKIPS: Final = 13  # a job that was skipped or removed stays so until it is named
     LARGE_FAN_OUTS: Final = 13  # expressions read a fan-out's list and results above 64 KiB
     EVERY_EVENT: Final = 13  # triggers merge no writes of a key, and drop no waiting event
+    SESSIONLESS_TOKENS: Final = 13  # work keeps its author's token also without a client session
 
 
 # The cluster versions that changed what a declaration means, such as the quoting of expressions.

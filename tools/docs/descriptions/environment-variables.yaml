@@ -17,7 +17,7 @@ CLI and SDK:
 Masters and workers:
   TITAN_OPTIONS: More options for a systemd service, in its settings file such as `/etc/default/titan-node`.
   TITAN_TOKEN: Join token. Unlike `--token`, it does not appear in the process list.
-  TITAN_RUN_AS: Default of `--run-as` for a worker that root starts on a secure cluster.
+  TITAN_RUN_AS: Default of `--run-as` for a worker that root starts, except on a local cluster.
   TITAN_LOG: Log level, one of `debug`, `info` (default), `warning` and `error`.
   TITAN_LOG_FORMAT: Log format, `lines` (default) or `json`.
   TITAN_RTT_BUDGET_MS: Default of `--rtt-budget` in milliseconds, which sets the [election timeout](../operate/scaling.md#election-timeout).
