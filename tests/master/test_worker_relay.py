@@ -21,9 +21,11 @@ from titan.wire.handler import Handler, Refusing
 from titan.wire.messages import (
     ROLE_WORKER,
     Confirmed,
+    FindMasterData,
     Heartbeat,
     Hello,
     LogEnd,
+    MasterDataFound,
     Message,
     ReadLog,
     Register,
@@ -39,8 +41,10 @@ class Leader(Refusing):
         self.heard: list[Message] = []
         self.log: asyncio.Task[list[bytes]] | None = None
 
-    def on_call(self, connection: Connection, message: Message) -> Message:
+    async def on_call(self, connection: Connection, message: Message) -> Message:
         assert isinstance(message, Register)
+        found = await connection.call(FindMasterData(paths=(b"/data",)), timeout_s=10)
+        assert found == MasterDataFound(is_readable=True)
         connection.note(Confirmed(attempts=(AttemptId(7),)))
         return Registered(epoch=3, live=(), heartbeat_ms=10, masters=())
 
@@ -74,6 +78,9 @@ class Worker:
 
     def on_message(self, message: Message) -> None:
         self.told.append(message)
+
+    async def find_master_data(self, message: FindMasterData) -> Message:
+        return MasterDataFound(is_readable=message.paths == (b"/data",))
 
     async def on_channel(self, message: Message, channel: Channel) -> Message:
         await channel.send(b"a line\n")
