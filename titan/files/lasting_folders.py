@@ -14,6 +14,6 @@ def is_temporary() -> bool:
 
 
 def lasting_folder(kind: str) -> Path:
-    """Return where all temporary clusters of this user keep `volumes` or `artifacts`."""
+    """Return where all temporary clusters of this user keep one kind of data, such as `volumes`."""
     data = os.environ.get("XDG_DATA_HOME") or os.path.expanduser("~/.local/share")  # noqa: PTH111
     return Path(data, "titan", "temporary", kind)

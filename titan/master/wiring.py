@@ -83,6 +83,7 @@ from titan.master.requests.connections import Connections
 from titan.master.requests.environments import ask_workers
 from titan.master.requests.exec_relay import ExecRelay
 from titan.master.requests.reads import Reads
+from titan.master.requests.temporary import TemporaryData
 from titan.master.requests.writes import Writes
 from titan.master.state.proposer import Proposer
 from titan.master.state.replica import Replica
@@ -109,6 +110,7 @@ class Master:
         identity.join = config.join or identity.join
         self.config = config = msgspec.structs.replace(config, join=identity.join)
         self.replica = replica = Replica()
+        self.temporary = TemporaryData(replica) if config.is_temporary else None
         security = None
         if config.uses_tls:
             from titan.master.trust.tls import Security
@@ -228,7 +230,6 @@ class Master:
             leadership.foresee,
             self._holding,
             self._segments,
-            self.config.is_temporary,
         )
         watches = RunWatches(replica, heard_ms_ago=lambda: raft.status.heard_ms_ago)
         self.reads = Reads(
@@ -512,6 +513,8 @@ def gateway_of(master: Master, notes: AuditNotes) -> Gateway:
         wire.Exec: Route(execs.exec, takes_caller=True),
         wire.FetchLeftFiles: Route(execs.fetch_left_files, takes_caller=True),
     }
+    if master.temporary is not None:
+        master.temporary.guard(calls, channels, blobs=master.blobs)
     return Gateway(replica, forwarding, calls=calls, channels=channels, admission=master.admission)
 
 

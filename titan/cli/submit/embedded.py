@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
 from titan.cli import ask, output
-from titan.cli.submit.lasting import save_artifacts
+from titan.cli.submit.lasting import save_artifacts, save_published
 from titan.common.system_calls import HAS_PROC
 from titan.errors import TitanError, UserError
 
@@ -50,6 +50,7 @@ def run_embedded(
                 result = await work(client)
                 if saves_artifacts:
                     await save_artifacts(client)
+                await save_published(client)
                 return result
             finally:
                 watcher.cancel()
@@ -63,14 +64,18 @@ def run_embedded(
 
 @contextmanager
 def embedded(*, says: bool = True, worker_options: Sequence[str] = ()) -> Iterator[LocalCluster]:
-    """Start one master and one worker, and delete their data at the end, except for volumes."""
+    """Start one master and one worker, and delete what they have not kept elsewhere at the end."""
     from titan.cli.local import LocalCluster, quiet_ports
     from titan.cli.servers.process import require_process_table
     from titan.cli.servers.up import wait_ready
 
     require_process_table()
     if says:
-        output.say("no cluster is reachable: starting an embedded one for this run", err=True)
+        output.say(
+            "no cluster is reachable: starting an embedded one for this run. "
+            "It keeps no history or cached results",
+            err=True,
+        )
     data = Path(tempfile.mkdtemp(prefix="titan-run-"))
     cluster = LocalCluster(data, masters=1, workers=1, slots=embedded_slots(), ports=quiet_ports(1))
     cluster.masters = [one.with_options("--temporary") for one in cluster.masters]
@@ -129,6 +134,7 @@ def _serve_program() -> None:
         while not select.select([sys.stdin], [], [], WATCH_EVERY_S)[0]:
             refuse_dead(cluster, keeps_logs=False)
         ask.run(save_artifacts, masters=cluster.addresses)
+        ask.run(save_published, masters=cluster.addresses)
 
 
 if __name__ == "__main__":

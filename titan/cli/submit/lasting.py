@@ -40,3 +40,15 @@ async def save_artifacts(client: AsyncClient) -> None:
             output.say(
                 f"the temporary cluster ends, so its artifacts are now in {folder}", err=True
             )
+
+
+async def save_published(client: AsyncClient) -> None:
+    """Download the artifacts that were published under keys, and say where they are."""
+    from titan.sdk.artifacts import UPLOADS
+
+    for one in await client.artifacts.list():
+        if not one.key.startswith(UPLOADS):  # the program has those files already
+            folder = lasting_folder("artifacts") / "published" / one.digest[:16]
+            folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+            file = await client.get_artifact(one.key, folder)
+            output.say(f"the temporary cluster ends, so {one.key!r} is now in {file}", err=True)

@@ -97,7 +97,6 @@ class Writes:
     foresee: Callable[[SubmitRun | AddJobs, str], None]
     holding: Callable[[], Awaitable[list[str]]]
     archive: SegmentWriter
-    is_temporary: bool = False  # the cluster ends with the program that has started it
 
     def __post_init__(self) -> None:
         prepare_client_decoder()
@@ -108,11 +107,6 @@ class Writes:
             command = decode_client_command(message.command)
         except msgspec.DecodeError as error:
             raise UserError(f"invalid client command: {error}") from None
-        if self.is_temporary and isinstance(command, SubmitRun) and command.is_detached:
-            raise UserError(
-                "a detached call needs a cluster that outlives its caller, and this one is temporary",
-                hint="start one with `titan up`, or set TITAN_MASTERS",
-            )
         if caller.forwarded:
             return self._write(message, command, forwarded=True)
         by = caller.by

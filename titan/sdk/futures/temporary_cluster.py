@@ -62,7 +62,7 @@ def start_if_needed() -> None:
     default_client.cache_clear()
     sys.stderr.write(
         f"titan: no cluster is reachable, so a temporary one runs at {masters} until this process "
-        "ends. Start a lasting one with `titan up`\n"
+        "ends. It keeps no history or cached results. Start a lasting one with `titan up`\n"
     )
 
 
