@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import json
 import signal
 import socket
@@ -9,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from titan.cli import local
+from titan.cli import local, main
 from titan.cli.local import LocalCluster, Member, free_ports, quiet_ports
 from titan.cli.servers.up import patience_s, remembered_ports
 from titan.errors import UserError
@@ -118,3 +119,17 @@ def test_a_port_is_not_drawn_again_before_its_owner_listens(monkeypatch):
     drawn = iter([*taken, *range(*local.QUIET_PORTS)])
     monkeypatch.setattr(local.random, "randrange", lambda *_: next(drawn))
     assert taken.isdisjoint(quiet_ports(1)[0])
+
+
+def test_ports_that_a_starting_cluster_has_chosen_are_passed_over(tmp_path: Path) -> None:
+    assert remembered_ports(tmp_path / "a", 1) != remembered_ports(tmp_path / "b", 1)
+
+
+def test_a_second_up_chooses_no_ports_for_the_data_of_a_starting_one(
+    tmp_path: Path, capsys
+) -> None:
+    with (tmp_path / "up.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        assert main.run(["up", "--data", str(tmp_path)]) == 2
+    assert "already running" in capsys.readouterr().err
+    assert not (tmp_path / "ports.json").exists()

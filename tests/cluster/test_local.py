@@ -16,11 +16,15 @@ from typing import Any
 import psutil
 import pytest
 
-from tests.cluster.cluster import titan, wait_until
+from tests.cluster.cluster import Cluster, titan, wait_until
 from tests.cluster.pipelines import write_pipeline
-from titan.cli.local import is_free, quiet_ports
+from titan.cli.local import LocalCluster, is_free, quiet_ports
+from titan.cli.servers.up import wait_ready
 from titan.common.polling import Poll
+from titan.config import split_address
 from titan.errors import Fatal
+from titan.ids import new_master_id
+from titan.master.peers.identity import Identity, save_identity
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
 
@@ -230,3 +234,31 @@ def test_files_in_the_current_folder_do_not_replace_the_modules_of_members(tmp_p
     finally:
         subprocess.run([*program, "down"], cwd=tmp_path, check=False)
     assert started.returncode == 0
+
+
+async def test_two_up_at_once_get_two_clusters(tmp_path: Path) -> None:
+    options = ("--num-masters", "1", "--num-workers", "0", "--json")
+    folders = [("--data", str(tmp_path / name)) for name in "ab"]
+    try:
+        ended = await asyncio.gather(*(titan("up", "-d", *data, *options) for data in folders))
+        assert [code for code, _, _ in ended] == [0, 0], ended
+        assert len({json.loads(out)["masters"][0]["address"] for _, out, _ in ended}) == 2
+    finally:
+        for data in folders:
+            await titan("down", *data)
+
+
+@pytest.mark.parametrize("has_data", [False, True])
+async def test_the_cluster_that_has_taken_its_port_does_not_make_a_cluster_ready(
+    shared: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_data: bool
+) -> None:
+    (address,) = shared.addresses
+    late = LocalCluster(
+        tmp_path, masters=1, workers=0, slots=1, ports=[(split_address(address)[1], 1)]
+    )
+    if has_data:
+        (home := tmp_path / "master-1").mkdir()
+        save_identity(home, Identity(member_id=new_master_id(), address=address))
+    monkeypatch.setattr("titan.cli.servers.up.READY_TIMEOUT_S", 2)
+    with pytest.raises(Fatal, match="was not ready"):  # its own master has yet to fail
+        await wait_ready(late, stop=asyncio.Event())

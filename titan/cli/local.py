@@ -1,13 +1,14 @@
 """A whole cluster on this machine, as separate processes: `titan up`, `titan run` and the demo use it.
 
 It draws ports, starts members, notices when one dies, and leaves nothing running. It knows the members
-only by their command lines and their addresses.
+only by their command lines, addresses and IDs.
 """
 
 from __future__ import annotations
 
 import contextlib
 import copy
+import json
 import os
 import random
 import signal
@@ -187,6 +188,13 @@ class LocalCluster:
         for member in self.masters:
             end_launched(self.data / member.name)  # what a master that was killed could not end
 
+    def member_id(self, address: str) -> str:
+        """The ID of its master at this address, or "" until that has listened for the first time."""
+        home = self.data / f"master-{self.addresses.index(address) + 1}"
+        with contextlib.suppress(OSError, ValueError, KeyError):
+            return str(json.loads((home / "identity.json").read_text())["member_id"])
+        return ""
+
     def dead(self) -> list[Member]:
         """Members that ended by themselves."""
         return [member for member in self.members if member.exit_code is not None]
@@ -230,12 +238,14 @@ def _stop_all(members: list[Member], *, by: signal.Signals) -> None:
 
 
 def free_ports(count: int) -> list[tuple[int, int]]:
-    """`count` pairs of (master, HTTP) ports: 9090 and 9080, 9092 and 9082, …, without the taken ones."""
+    """`count` pairs of (master, HTTP) ports: 9090 and 9080, 9092 and 9082, …, without the taken ones.
+
+    Clusters that start at the same time get different ports.
+    """
     found: list[tuple[int, int]] = []
     for offset in range(0, 2 * PORTS_TRIED_MAX, 2):
         pair = (MASTER_PORT + offset, HTTP_PORT + offset)
-        taken_by_us = {port for other in found for port in other}
-        if not taken_by_us.intersection(pair) and all(is_free(port) for port in pair):
+        if all(map(is_free, pair)) and all(map(_claim, pair)):
             found.append(pair)
         if len(found) == count:
             return found
@@ -282,7 +292,7 @@ _claims: deque[int] = deque()  # file descriptors, the oldest first
 
 
 def _claim(port: int) -> bool:
-    """Bind the UDP port of this number, unless another caller of `quiet_ports` on this machine has it.
+    """Bind the UDP port of this number, unless it has been chosen before on this machine.
 
     The TCP port is free until a member has started, and again while it restarts.
     """

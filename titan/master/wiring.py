@@ -161,8 +161,9 @@ class Master:
             secrets=self.secrets,
             loaded=runtime.providers,
         )
-        pages = str(PublicUrl.parse(config.public_url))
-        self.traces = Traces(replica, now_ms=clock.now_ms, pages=pages)
+        self.traces = Traces(
+            replica, now_ms=clock.now_ms, pages=str(PublicUrl.parse(config.public_url))
+        )
         self._carriers = runtime.carriers or carriers()
         self.leadership = leadership = CurrentLeadership(
             raft,

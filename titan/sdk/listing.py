@@ -145,4 +145,4 @@ def one_named(path: str, rows: Sequence[T], name: str) -> T:
         if found:
             return found[0]
     near = like(name, filter(None, (getattr(one, keys[-1]) for one in rows)))
-    raise NotFound(f"no {noun[:-1]} {name}", hint=meant(near) or f"titan {noun} lists them")
+    raise NotFound(f"no {noun[:-1]} {name}", hint=meant(near) or f"`titan {noun}` lists them")

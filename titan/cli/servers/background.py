@@ -109,6 +109,7 @@ class Supervisor:
             os.set_inheritable(to_starter, False)
             _close_inherited_files()
         try:
+            home.mkdir(parents=True, exist_ok=True)
             self._lock = os.open(home / _LOCK, os.O_RDWR | os.O_CREAT, 0o600)
             fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:

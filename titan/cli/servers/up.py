@@ -32,7 +32,7 @@ from titan.cli.units import Duration
 from titan.common.backoff import Backoff
 from titan.common.polling import Poll
 from titan.config import PORT_MAX, split_address
-from titan.errors import Fatal, UserError
+from titan.errors import Fatal, Unavailable, UserError
 from titan.files import data_folders
 from titan.pipeline_file.env_files import read_env_file
 
@@ -96,11 +96,13 @@ def up(
     if masters and masters % 2 == 0:
         raise UserError(
             f"{masters} masters tolerate no more failures than {masters - 1}",
-            hint=f"use --masters {masters - 1} or --masters {masters + 1}",
+            hint=f"use --num-masters {masters - 1} or --num-masters {masters + 1}",
         )
     env = {} if env_file is None else read_env_file(env_file, around=os.environ, warn=_warn)
     home = data.resolve()
     is_running = os.access(home, os.R_OK) and background.is_running(home)
+    # Only the holder of the data directory may choose its ports.
+    supervisor = None if is_running else background.Supervisor(home, to_starter=ready_fd)
     ports = remembered_ports(home, masters, port=port, http_port=http_port, is_running=is_running)
     masters = len(ports)
     cluster = LocalCluster(
@@ -119,14 +121,13 @@ def up(
         cluster.workers = [one.with_options(*option) for one in cluster.workers]
     settings = (workers, slots, env, shared, log_format, build_timeout_s)
     options = hashlib.sha256(repr(settings).encode()).hexdigest()
-    if is_running:
+    if supervisor is None:
         if ready_fd is None or not background.is_ready_with(home, options):
             raise background.already_running(home)
         output.say("the cluster is already running", err=True)
         announce(cluster, as_json=output.wants_json())
         background.release(ready_fd)
         return 0
-    supervisor = background.Supervisor(home, to_starter=ready_fd)
 
     async def service(stop: asyncio.Event) -> None:
         request = asyncio.create_task(supervisor.await_request(stop.set), name="titan down")
@@ -163,7 +164,7 @@ def remembered_ports(
         if masters and len(known) != masters:
             raise UserError(
                 f"{home} holds a cluster of {output.counted(len(known), 'master')}, not {masters}",
-                hint=f"use --masters {len(known)}, or another --data",
+                hint=f"use --num-masters {len(known)}, or another --data",
             )
         if (port or known[0][0], http_port or known[0][1]) != known[0]:
             raise UserError(
@@ -178,6 +179,8 @@ def remembered_ports(
                 hint="stop the process that uses it (another titan up?), or use another --data",
             )
         return known
+    if is_running:
+        raise background.already_running(home)
     if port or http_port:
         first = port or MASTER_PORT
         http_first = http_port or first + HTTP_PORT - MASTER_PORT
@@ -207,19 +210,36 @@ def _known_ports(home: Path) -> list[tuple[int, int]]:
 
 
 async def wait_ready(cluster: LocalCluster, *, stop: asyncio.Event) -> None:
-    """Until a leader serves and every worker has joined, or `stop`. Raises `Fatal` when a member dies."""
+    """Until its leader serves and every worker has joined, or `stop`. Raises `Fatal` if a member dies."""
     timeout_s = patience_s(cluster.data)
     poll = Poll(0.02, timeout_s=timeout_s)
     while not stop.is_set():
         refuse_dead(cluster)
         is_up = await ask.anyone_listens(cluster.addresses)  # a client would back off
-        if is_up and await ask.is_ready(cluster.addresses, workers=len(cluster.workers)):
+        is_up = is_up and await ask.is_ready(cluster.addresses, workers=len(cluster.workers))
+        if is_up and await _answers_itself(cluster):
             return
         if not await poll.again():
             raise Fatal(
                 f"the cluster was not ready after {timeout_s:.0f} s",
                 hint=f"see the logs in {cluster.data}",
             )
+
+
+async def _answers_itself(cluster: LocalCluster) -> bool:
+    """Another cluster may have taken a port, and answer before the master that wanted it has failed."""
+    from titan.sdk.reading import ReadingClient
+    from titan.wire.messages import ClusterInfo, GetCluster
+
+    client = ReadingClient(cluster.addresses, deadline=ask.KNOCK_TIMEOUT_S)
+    try:
+        info = await client._ask(GetCluster(), ClusterInfo)
+    except Unavailable:
+        return False
+    finally:
+        await client.close()
+    up = [one for one in info.masters if one.role != "down" and one.address in cluster.addresses]
+    return bool(up) and all(one.id == cluster.member_id(one.address) for one in up)
 
 
 def patience_s(data: Path) -> float:

@@ -109,7 +109,9 @@ def dashboard_of(masters: Sequence[MasterInfo], *, uses_tls: bool) -> str:
             return url
         private.append((host, url))
     if not private:
-        raise UserError("no master serves the dashboard", hint="start one with --http HOST:PORT")
+        raise UserError(
+            "no master serves the dashboard", hint="start one with `titan node --http HOST:PORT`"
+        )
     host, url = private[0]
     output.say(f"note: this URL works only on {host}; see `titan master --http`", err=True)
     return url

@@ -186,7 +186,7 @@ def _link(state: State, name: str) -> Link:
     link = links.resolve(state, "", Upstream(table=table, namespace=namespace))
     if not link.pipeline:
         hint = did_you_mean(name[:200], [*state.tables, *_shared(state)])
-        raise NotFound(f"no table '{name[:200]}'{hint}", hint="titan tables lists them")
+        raise NotFound(f"no table '{name[:200]}'{hint}", hint="`titan tables` lists them")
     return link
 
 
