@@ -2,8 +2,9 @@
 PYTHON ?= python3
 VENV := .venv
 BIN := $(VENV)/bin
-INSTALL = $(BIN)/pip install --quiet --disable-pip-version-check -c constraints.txt
 UV := $(BIN)/uv --quiet
+# Titan brings uv, which installs everything else several times as fast as pip.
+INSTALL := $(UV) pip install --python $(VENV) --compile-bytecode -c constraints.txt
 # Three stamps: Titan with what it runs on, the light installation of `make test`, and all tools.
 TITAN := $(VENV)/.runtime
 LIGHT := $(VENV)/.light
@@ -41,7 +42,7 @@ help:
 	@echo "make test-portable  the README, the tutorials and the worker without the interfaces that only Linux has"
 	@echo "make test-installed  the README and the guides against the wheel, with TLS and --run-as (needs root)"
 	@echo "make test-released  the examples and guides of earlier releases against this code"
-	@echo "make test-oldest  calls, the worker and stored bytecode on Python $(OLDEST_PYTHON) (needs micromamba)"
+	@echo "make test-oldest  calls, the worker, stored bytecode and Dagster on Python $(OLDEST_PYTHON) (needs micromamba)"
 	@echo "make test-latest  the adapters with the newest dependencies that pyproject.toml allows"
 	@echo "make test-long  fuzz, sim, test-load, wheel, lowest, and the suites of joblib and the executor"
 	@echo "make test-load  100,000 jobs and 2,000 connections do not move the leader; needs an idle machine"
@@ -71,7 +72,7 @@ $(TITAN): pyproject.toml constraints.txt
 		$(PYTHON) -m venv --clear $(VENV) || \
 		{ echo "hint: on Debian, apt-get install python3-venv" >&2; rm -rf $(VENV); exit 1; }
 	@echo "Installing Titan into $(VENV): some 30 packages, about 2 minutes on a slow line …"
-	@$(INSTALL) -e .
+	@$(BIN)/pip install --quiet --disable-pip-version-check -c constraints.txt -e .
 	@touch $@
 
 $(LIGHT): $(TITAN)
@@ -117,12 +118,13 @@ OLDEST := build/python-$(OLDEST_PYTHON)
 $(OLDEST)/bin/python:
 	micromamba create --quiet --yes -p $(abspath $(OLDEST)) -c conda-forge python=$(OLDEST_PYTHON)
 
-# Some of the pinned versions need a newer Python.
+# Some of the pinned versions need a newer Python. Dagster does not support 3.15, so it is checked here.
 test-oldest: $(LIGHT) $(OLDEST)/bin/python
 	$(UV) venv --clear --python $(OLDEST)/bin/python $(OLDEST)-venv
 	grep -vE '^(numpy|rpds-py)==' constraints.txt > $(OLDEST)-venv/constraints.txt
 	$(UV) pip install --python $(OLDEST)-venv --compile-bytecode -c $(OLDEST)-venv/constraints.txt \
-		-e '.[test]' mypy pandas polars pyarrow pydantic
+		-e '.[dagster,test]' mypy pandas polars pyarrow pydantic
+	$(OLDEST)-venv/bin/mypy --cache-dir $(OLDEST)-mypy --follow-imports silent titan/integrations/dagster.py
 	$(OLDEST)-venv/bin/python -m compileall -q titan titan_sdk
 	$(BIN)/python -m tests.golden.pythons $(OLDEST)-venv/bin/python
 	TITAN_TEST_CLIENTS=$(abspath $(OLDEST))-venv/bin/python $(PYTEST) -n 0 \
@@ -132,7 +134,7 @@ test-oldest: $(LIGHT) $(OLDEST)/bin/python
 		tests/differential/test_classes.py tests/cluster/test_calls.py tests/smoke/test_commands.py \
 		tests/exec/test_worker.py tests/exec/test_warden.py tests/exec/test_functions.py \
 		tests/golden/test_golden.py tests/cluster/test_released_calls.py tests/cluster/test_released_records.py \
-		$(PYTEST_ARGS)
+		tests/oldest $(PYTEST_ARGS)
 
 LATEST := build/latest
 test-latest: $(TITAN)

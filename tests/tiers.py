@@ -32,6 +32,7 @@ FOLDERS: Final = {
     "portable": ("portable",),
     "installed": ("installed",),
     "released": ("released",),
+    "oldest": ("oldest",),
     "load": ("load",),
     "integrations": ("integrations",),
 }

@@ -19,7 +19,6 @@ import time
 from collections.abc import Callable, Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from importlib.util import find_spec
-from math import isqrt
 from pathlib import Path
 from typing import Any, Final
 
@@ -39,12 +38,13 @@ ROOT: Final = Path(__file__).parents[2]
 EXAMPLES: Final = ROOT / "examples"
 ELSEWHERE: Final = {
     "agents": "tests/cluster/test_agent_examples.py",
+    "dagster": "tests/oldest/test_dagster.py",
     "functions": "tests/cluster/test_functions.py",
     "gate": "tests/cluster/test_gates.py",
     "services": "tests/cluster/test_service_example.py",
     "shop": "chaos/shop.py",
 }
-NEEDS: Final = {"dagster": "dagster", "langchain": "langchain_core"}  # folder: module of its extra
+NEEDS: Final = {"langchain": "langchain_core"}  # folder: module of its extra
 COMMAND_TIMEOUT_S: Final = 90
 CHECKS: dict[str, Callable[[list[str]], None]] = {}
 
@@ -399,14 +399,6 @@ def check_ci(said: list[str]) -> None:
     ]
     assert "All checks passed!" in said[0]
     assert "Contracts: " in said[0]
-
-
-@checks("dagster")
-def check_dagster(said: list[str]) -> None:
-    primes = sum(n > 1 and all(n % d for d in range(2, isqrt(n) + 1)) for n in range(20_000))
-    assert f"primes below 20000: {primes}\nshare: {primes / 20_000}\n" in said[0]
-    assert "counting below 20000" in said[0]  # in Dagster's own log
-    assert re.search(r"broken: .*3.*\nno such luck\n", said[0])
 
 
 @checks("langchain")

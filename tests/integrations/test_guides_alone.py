@@ -24,6 +24,8 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(900)]
 
 SECURE = ("security/", "operate/namespaces.md", "operate/workers.md", "recipes/ci.md")
 WITH_POSTGRES = "recipes/database-load.md"
+WITH_DAGSTER = "workflows/dagster.md"  # tests/oldest follows it
+PAGES = [one for one in GUIDES if one.startswith(ALONE) and followed(one) and one != WITH_DAGSTER]
 
 
 @contextlib.contextmanager
@@ -82,7 +84,7 @@ async def reader_of(
         yield Reader(folder, env=machines.env, places=places)
 
 
-@pytest.mark.parametrize("page", [one for one in GUIDES if one.startswith(ALONE) and followed(one)])
+@pytest.mark.parametrize("page", PAGES)
 async def test_a_guide_works_as_written(
     page: str, need: Callable[[str, str], str], tmp_path: Path
 ) -> None:

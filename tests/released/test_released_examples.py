@@ -20,6 +20,7 @@ from titan.sdk import TitanClient
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(300)]
 
 NOT_RUN = {
+    "dagster": "Dagster does not support this Python.",
     "shop": "It needs PostgreSQL, Redis and Caddy, so its pipeline files are only loaded.",
 }
 # The release checked these examples in other tests. Each pattern must match what the README prints.
