@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import fcntl
 import json
+import os
 import signal
 import socket
+from collections import deque
 from pathlib import Path
 
 import pytest
@@ -14,6 +16,15 @@ from titan.cli import local, main
 from titan.cli.local import LocalCluster, Member, free_ports, quiet_ports
 from titan.cli.servers.up import patience_s, remembered_ports
 from titan.errors import UserError
+
+
+@pytest.fixture(autouse=True)
+def _release_ports(monkeypatch):
+    """Otherwise no `titan up` would get the usual ports until all tests have ended."""
+    monkeypatch.setattr("titan.cli.local._claims", claims := deque())
+    yield
+    for claim in claims:
+        os.close(claim)
 
 
 def test_taken_ports_are_passed_over() -> None:

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from titan.cli.local import quiet_ports
 from titan.cli.servers.up import remembered_ports
 from titan.errors import UserError
 from titan.exec.datadir import DataDir
@@ -52,7 +53,8 @@ def test_data_stays_at_home_wherever_it_lies_and_whoever_made_it(tmp_path: Path)
     put(tmp_path / "deep" / "er" / "master" / "raft" / "log")
     for file in ("roots.pem", "certificate-and-key.pem", "masters"):
         put(tmp_path / ".config" / "titan" / "clusters" / "c" / file)
-    remembered_ports(tmp_path / "new", 1)
+    [(port, http_port)] = quiet_ports(1)
+    remembered_ports(tmp_path / "new", 1, port=port, http_port=http_port)
     DataDir(tmp_path / "a worker").close()
     master = tmp_path / "a master"
     master.mkdir()

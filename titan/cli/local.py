@@ -245,7 +245,8 @@ def free_ports(count: int) -> list[tuple[int, int]]:
     found: list[tuple[int, int]] = []
     for offset in range(0, 2 * PORTS_TRIED_MAX, 2):
         pair = (MASTER_PORT + offset, HTTP_PORT + offset)
-        if all(map(is_free, pair)) and all(map(_claim, pair)):
+        # The lower port first: a claim that is left over must not block a later pair.
+        if all(map(is_free, pair)) and all(map(_claim, sorted(pair))):
             found.append(pair)
         if len(found) == count:
             return found
