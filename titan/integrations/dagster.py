@@ -49,7 +49,7 @@ class PipesTitanClient(dagster.PipesClient, TreatAsResourceParam):
         self._forward_termination = forward_termination
         self._injector = context_injector or dagster.PipesEnvContextInjector()
 
-    def run(  # type: ignore[override]
+    def run(  # type: ignore[override, unused-ignore]
         self,
         *,
         context: dagster.OpExecutionContext | dagster.AssetExecutionContext,
