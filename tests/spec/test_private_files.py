@@ -203,7 +203,8 @@ TOKEN = "a1B2" * 6
     ("text", "expected"),
     [
         ("DEBUG=1\nPORT=8000\nENV=production\nSITE=https://shop.example:8443/a@b", set()),
-        ("MODEL=meta/Model-3.1-8B-Instruct\nSORT_KEY=created_at\nTOKEN_FILE=/run/token", set()),
+        ("MODEL=meta/Model-3.1-8B-Instruct\nSORT_KEY=created_at\nTOKENIZER=bert-base", set()),
+        ("DB_HOST=db.internal\nKEYCLOAK_HOST=login.shop.example\nBYPASS_HOSTS=localhost", set()),
         ("POSTGRES_PASSWORD=postgres\nMAIL_PASSWORD=null\nPG=pg://shopper:shopper@db", set()),
         ("export DB_PASS=hunter2 # old\nURL=pg://u:${DB_PASS}@db", {"hunter2"}),
         ("A_SECRET='two words'\nAPP_KEY=sixteen-characters", {"two words", "sixteen-characters"}),
@@ -274,3 +275,35 @@ def test_a_script_in_a_home_gets_its_env_file_and_one_warning(
         warn_once.cache_clear()  # as in a new process
         assert sent_from_home(home, ["s.py"]) == {"s.py", *settings}
     assert caplog.text.count("[partial_project]") == 1
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        *("DB_PASSWORD_PROD", "DB_PASSWORD2", "PGPASSWORD", "passwordProd", "DB_PASS_2", "DB_PW2"),
+        *("TOKEN_OF_BOT", "API_KEY_OLD", "API_KEYS", "SECRETS", "STRIPE_KEY_LIVE", "dbPassProd"),
+    ],
+)
+def test_a_telling_word_counts_anywhere_in_a_name(name):
+    value = "Purpl3-Elk-Purpl3"
+    assert credentials_in({name: value}, ()) == credentials_in({}, [f"{name}={value}"]) == (value,)
+
+
+@pytest.mark.parametrize(
+    ("value", "password"),
+    [
+        ("host=db.internal port=543210 user=report password={} dbname=docs", "Wint3r-Fox"),
+        ("host=db.internal password={} dbname=docs", "Win&t3r;Fox"),
+        ("host=db.internal password = '{}' dbname=docs", "Wint3r Fox"),
+        ("host=db.internal password={}", "Wint3r-Fox"),
+        ("Server=db.internal;Password={};Database=docs", "Wint3r Fox"),
+        ("Server=db.internal;PWD={{{}}};Database=docs", "Wint3r-Fox"),
+        ("db.internal:6380,password={},ssl=True", "Wint3r-Fox"),
+        ("jdbc:postgresql://db.internal/docs?password={}&ssl=true", "Wint3r-Fox"),
+    ],
+)
+def test_the_password_in_a_connection_string_is_a_credential(value, password):
+    value = value.format(password)
+    for found in (credentials_in({"DSN": value}, ()), credentials_in({}, [f'DSN="{value}"'])):
+        assert password in found
+        assert not any("db.internal" in one or "543210" in one for one in found)

@@ -15,10 +15,14 @@ from typing import Final
 from urllib.parse import unquote
 
 from titan.limits import SEALED_CREDENTIAL_CHARS_MIN, SEALED_CREDENTIALS_MAX, SECRET_BYTES_MAX
-from titan.spec.shown_values import CREDENTIAL_NAME
 
 _KEY_CHARS_MIN: Final = 16  # `SORT_KEY` names a column
-_SHORT_NAME: Final = re.compile(r"(?i)(?:^|[_.-])(?:pass|pwd|pw|salt)$")
+_KEY: Final = re.compile(r"(?i:keys?(?![a-z]))|Keys?(?![a-z])")
+_TELLING: Final = re.compile(
+    r"(?i:secret|passw(or)?d|passphrase|token(?!iz)|credential|authorization|connection.?string"
+    r"|(access|account|api|private|encryption).?key|(?<![a-z])(pass|pwd?|salt)(?![a-z]))"
+    r"|(Pass|Pwd?|Salt)(?![a-z])"
+)
 # A name and its value, as in a `.env` file, YAML, JSON, TOML or the query of a URL.
 _NAME: Final = re.compile(r"""(?<![\w.-])([\w.-]+)["']?[ \t]*[=:][ \t]*""")
 _VALUE: Final = re.compile(r"""("(?:[^"\\]|\\.){0,8192}")|'([^']{0,8192})'|(.{0,8192})""")
@@ -47,8 +51,7 @@ def credentials_in(variables: Mapping[str, str], texts: Iterable[str]) -> tuple[
 
 def _is_named(name: str, value: str) -> bool:
     """`POSTGRES_PASSWORD=postgres` has nothing to hide."""
-    is_key = name.lower().endswith("key") and len(value) >= _KEY_CHARS_MIN
-    is_named = is_key or CREDENTIAL_NAME.search(name) or _SHORT_NAME.search(name)
+    is_named = _TELLING.search(name) or (len(value) >= _KEY_CHARS_MIN and _KEY.search(name))
     return bool(is_named) and value.lower() not in name.lower()
 
 
@@ -58,7 +61,9 @@ def _named_values(text: str) -> Iterator[str]:
         assert value is not None
         escaped, literal, bare = value.groups("")
         bare = bare.partition(" #")[0].strip()
-        readings = {escaped[1:-1], literal, bare, re.split("[&;]", bare)[0]}
+        # Within a connection string, any of these may end it, or be part of it.
+        readings = {bare.partition(end)[0].strip("\"'{}") for end in " &;,"}
+        readings |= {escaped[1:-1], literal, bare}
         with contextlib.suppress(ValueError):
             readings.add(json.loads(escaped, strict=False).encode(errors="replace").decode())
         yield from sorted(one for one in readings if one and _is_named(name[1], one))
