@@ -18,7 +18,7 @@ from titan.common.user_log import warn_once
 from titan.errors import LimitExceeded
 from titan.limits import SEALED_BYTES_MAX
 from titan.pipeline_file.loader import load_pipeline
-from titan.pipeline_file.service_plan import fingerprints, private_contents
+from titan.pipeline_file.service_plan import fingerprints
 from titan.project.bundle import bundle_files, bundle_project
 from titan.project.named_files import sent_from_home
 from titan.project.watch import ProjectWatch
@@ -236,7 +236,7 @@ def test_the_fingerprint_of_a_service_does_not_depend_on_a_private_file_in_clear
     def printed(text, *, sealed):
         write(tmp_path, {".env": text, "p.yaml": "jobs: [{id: a, type: service, command: x}]"})
         loaded = load_pipeline(tmp_path / "p.yaml")
-        contents = dict.fromkeys(private_contents(loaded), sealed)
+        contents = dict.fromkeys(loaded.private_contents(), sealed)
         return fingerprints(loaded, parameters={}, secrets_set_ms={}, sealed=contents)
 
     first = printed("A=1", sealed=b"1")

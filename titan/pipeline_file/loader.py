@@ -13,7 +13,7 @@ import re
 from collections.abc import Hashable, Mapping
 from pathlib import Path
 from types import MappingProxyType
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, cast
 
 import msgspec
 
@@ -26,15 +26,17 @@ from titan.pipeline_file.job_files import FilesReader, Locate, first_on_disk, ma
 from titan.pipeline_file.jobs import JobsReader
 from titan.pipeline_file.literals import check_literals, check_matrix_names
 from titan.pipeline_file.notes import note_jobs, note_parameters
+from titan.pipeline_file.sealed_defaults import without_sealed_defaults
 from titan.pipeline_file.sealed_variables import sealed_variables
 from titan.pipeline_file.source_file import SourceFile
 from titan.pipeline_file.tree import Node, SourceText, read_tree
 from titan.pipeline_file.unused_settings import check_settings
-from titan.project.bundle import Bundle, Seal, bundle_files, bundle_project
+from titan.project.bundle import Bundle, Seal, bundle_files, bundle_project, file_entry
 from titan.project.identity import identity_of
-from titan.project.ignore import how_to_include
+from titan.project.ignore import how_to_include, walk
 from titan.project.layout import is_no_project
 from titan.project.named_files import sent_from_home, travels_in_part
+from titan.project.private_files import private_among, with_owner_only_listed
 from titan.spec import (
     address_env,
     ancestry,
@@ -117,6 +119,19 @@ class LoadedPipeline(NamedTuple):
         matched = (path for one in patterns for path in matching_on_disk(root, one))
         named = (path for job in jobs for path in code_paths(job))
         return sent_from_home(root, [*self.modules, *named, *matched])
+
+    def project_files(self) -> dict[str, Path]:
+        """Return the files that travel from the project, by their names in the bundle."""
+        if (root := self.project_dir) is None:
+            return {name: one for name, one in self.files.items() if isinstance(one, Path)}
+        return {name: root / name for name, _ in walk(root, only=self.named_files())}
+
+    def private_contents(self) -> dict[str, bytes]:
+        """Return the files that travel sealed. Reads the project."""
+        files = {name: one for name, one in self.project_files().items() if one.is_file()}
+        entries = [file_entry(name, one) for name, one in {**files, **self.files}.items()]
+        private = private_among(with_owner_only_listed(entries))
+        return {one.name: cast("bytes", one.source) for one in private}
 
     def pack(self, *, split: bool = False) -> Bundle | None:
         """The bundle that the jobs need, or None when none of them names a file.
@@ -386,7 +401,7 @@ class _Reader:
         beside = {**files, **self._functions.files(is_project=folder is not None)}
         modules = tuple(os.path.normpath(one.rpartition(":")[0]) for one in functions)
         beside |= self._files.sealed_list() if folder else {}
-        return LoadedPipeline(
+        loaded = LoadedPipeline(
             spec,
             self._path,
             folder,
@@ -398,6 +413,15 @@ class _Reader:
             is_partial=is_project is None and travels_in_part(self._folder),
             is_named=bool(plain.get("name")),
         )
+        return self._without_sealed(loaded)
+
+    def _without_sealed(self, loaded: LoadedPipeline) -> LoadedPipeline:
+        own = [pair for one in self._functions.found.values() for pair in one.inputs.items()]
+        if not any(one.default for _, one in own) and b'"default"' not in loaded.spec.signature:
+            return loaded
+        variables = map(msgspec.json.encode, loaded.variables.values())
+        sealed = [*variables, *loaded.private_contents().values()]
+        return loaded._replace(spec=without_sealed_defaults(loaded.spec, own, sealed=sealed))
 
     def _complete(self, reads: list[JobRead]) -> None:
         self._functions.check(reads)

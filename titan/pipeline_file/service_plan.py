@@ -12,7 +12,7 @@ from collections.abc import Collection, Mapping
 from functools import cache
 from pathlib import Path
 from types import MappingProxyType
-from typing import Any, Final, cast
+from typing import Any, Final
 
 import msgspec
 from msgspec.structs import replace
@@ -21,9 +21,6 @@ from titan.errors import UserError
 from titan.ids import JobId
 from titan.limits import KIB
 from titan.pipeline_file.loader import LoadedPipeline
-from titan.project.bundle import file_entry
-from titan.project.ignore import walk
-from titan.project.private_files import private_among, with_owner_only_listed
 from titan.spec import environment_files, globs, secrets
 from titan.spec.code_paths import code_paths
 from titan.spec.environments import wanted
@@ -57,7 +54,7 @@ def fingerprints(
 
     Private files count by their `sealed` contents, since a digest of their own would allow guessing them.
     """
-    files, digest_of = _project_files(loaded), cache(_file_digest)
+    files, digest_of = loaded.project_files(), cache(_file_digest)
     found = {}
     for spec in filter(is_deployed, loaded.spec.jobs):
         parts: dict[str, list[Any]] = {}
@@ -79,16 +76,6 @@ def fingerprints(
     return found
 
 
-def private_contents(loaded: LoadedPipeline) -> dict[str, bytes]:
-    """The files of the project that travel sealed. Reads the project."""
-    files = {name: one for name, one in _project_files(loaded).items() if one.is_file()}
-    entries = [file_entry(name, one) for name, one in {**files, **loaded.files}.items()]
-    return {
-        one.name: cast("bytes", one.source)
-        for one in private_among(with_owner_only_listed(entries))
-    }
-
-
 def differences(new: Fingerprint, old: Fingerprint) -> list[str]:
     """The names of the parts that differ."""
     return [name for name in {**new, **old} if new.get(name) != old.get(name)]
@@ -96,13 +83,6 @@ def differences(new: Fingerprint, old: Fingerprint) -> list[str]:
 
 def _digest(value: object) -> str:
     return hashlib.sha256(msgspec.msgpack.encode(value, order="sorted")).hexdigest()[:16]
-
-
-def _project_files(loaded: LoadedPipeline) -> dict[str, Path]:
-    root = loaded.project_dir
-    if root is None:
-        return {name: one for name, one in loaded.files.items() if isinstance(one, Path)}
-    return {name: root / name for name, _ in walk(root, only=loaded.named_files())}
 
 
 def _watched(loaded: LoadedPipeline, spec: JobSpec, files: Mapping[str, Path]) -> list[str]:

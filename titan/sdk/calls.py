@@ -32,7 +32,7 @@ from titan.sdk.caller import (
 )
 from titan.sdk.graph.node import Node, as_argument, placing
 from titan.sdk.graph.pipeline import Pipeline, call_graph
-from titan.sdk.graph.project_layout import layout_for, settle_in
+from titan.sdk.graph.project_layout import layout_of_graph, settle_in
 from titan.sdk.graph.task import Task, opened
 from titan.sdk.handles import AsyncRunHandle
 from titan.sdk.results import _ENDED, _Call
@@ -46,7 +46,6 @@ from titan.sdk.user_code.projects import bundle_here
 from titan.sdk.values import ValuesApi
 from titan.spec.dates import Day
 from titan.spec.durations import Duration, seconds_of
-from titan.spec.isolation import needs_provisioning
 from titan.spec.model import JobSpec, PipelineSpec
 
 if TYPE_CHECKING:
@@ -313,9 +312,7 @@ class CallsApi(RunsApi, ValuesApi):
         self, graph: Pipeline, *, program: str, open_world: bool = False
     ) -> tuple[tuple[JobSpec, ...], Digest, Digest]:
         """Upload what the graph needs. Returns its jobs, its project and the times of its files."""
-        layout = layout_for(
-            graph.roots(), graph.project, needs_project=any(map(needs_provisioning, graph.specs()))
-        )
+        layout = layout_of_graph(graph)
         settle_in(layout, graph, is_given=graph.project is not None)
         specs = checked(graph.name, graph.specs(), open_world=open_world)
         bundle, times = await sending.upload_project(self._cluster, layout)

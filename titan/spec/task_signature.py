@@ -41,7 +41,9 @@ class TaskSignature(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     nullable: tuple[str, ...] = ()
     # Structured ones that take nothing but what their schema allows, and whether they convert scalars.
     checked: dict[str, bool] = {}
-    defaults: dict[str, str] = {}  # the `default_digest` of each that the function itself had
+    defaults: dict[
+        str, str
+    ] = {}  # the `default_digest` of each that the function had; "" if it is sealed
 
     def is_own_default(self, name: str, value: Scalar) -> bool:
         """Whether the function had this default. Unless somebody chose it, Python computes it anew."""

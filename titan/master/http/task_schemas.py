@@ -62,7 +62,11 @@ def checked_arguments(
     except UnicodeDecodeError:
         raise UserError("body: is not UTF-8 text") from None
     found, filled = found | texts, filled | texts
-    nulls = {name: None for name, one in found.items() if one is None and filled[name] is not None}
+    nulls = {
+        name: None
+        for name, one in found.items()
+        if one is None and (filled[name] is not None or name in signature.defaults)
+    }
     data = msgspec.msgpack.encode(
         {
             key: one
@@ -81,7 +85,8 @@ def checked_arguments(
 def _why_not(signature: TaskSignature, wanted: Input, name: str, value: Any) -> str:
     """JSON has types, so unlike on a command line, no text counts as a number."""
     if value is None:
-        is_allowed = wanted.default is None or name in signature.nullable
+        has_default = wanted.default is not None or name in signature.defaults
+        is_allowed = not has_default or name in signature.nullable
         return "" if is_allowed else f"{name} cannot be null; leave it out for its default"
     if name in signature.checked and wanted.type not in JSON_TYPES:
         check = SchemaCheck(signature.components, is_lax=signature.checked[name])

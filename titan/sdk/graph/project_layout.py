@@ -31,6 +31,7 @@ from titan.sdk.edition import check_program
 from titan.sdk.user_code.loaded_code import CWD_AT_IMPORT
 from titan.sdk.user_code.projects import FunctionHome, bundle_here, is_installed, is_users_module
 from titan.spec.call_marks import PACKAGES_VARIABLE
+from titan.spec.isolation import needs_provisioning
 
 if TYPE_CHECKING:
     from titan.project.bundle import Bundle
@@ -145,6 +146,12 @@ def layout_for(
         return layout_of(roots, None)
     is_session = any(home.is_of_session for home in script_first)
     return session_layout(os.getcwd()) if is_session else None  # noqa: PTH109 - once per call
+
+
+def layout_of_graph(graph: Pipeline) -> ProjectLayout | None:
+    """The same for a whole graph."""
+    is_needed = any(map(needs_provisioning, graph.specs()))
+    return layout_for(graph.roots(), graph.project, needs_project=is_needed)
 
 
 @functools.lru_cache(maxsize=64)

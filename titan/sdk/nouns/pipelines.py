@@ -181,16 +181,17 @@ class AsyncPipelines(AsyncNoun):
                 wanted = _with_signature(own, wanted, parameters or {})
             about = description_of(description or graph.description)
             specs, bundle, times = await self._client._store_graph(graph, program=EACH_RUN)
+            spec = PipelineSpec(
+                name=name,
+                jobs=specs,
+                inputs=wanted,
+                description=about,
+                signature=graph._signature,
+                labels=graph._labels,
+                budget=graph._budget,
+            )
             command = save_command(
-                PipelineSpec(
-                    name=name,
-                    jobs=specs,
-                    inputs=wanted,
-                    description=about,
-                    signature=graph._signature,
-                    labels=graph._labels,
-                    budget=graph._budget,
-                ),
+                await asyncio.to_thread(_without_sealed, spec, own, graph) if own else spec,
                 name=name,
                 bundle=bundle,
                 bundle_times=times,
@@ -307,6 +308,16 @@ def _graph_of(given: Callable[..., Any] | Pipeline) -> tuple[Pipeline, dict[str,
     if graph.idempotency_key(None) is not None:
         raise UserError("an idempotency key names one run", hint="give it to client.pipelines.run")
     return graph, own
+
+
+def _without_sealed(spec: PipelineSpec, own: dict[str, Input], graph: Pipeline) -> PipelineSpec:
+    from titan.pipeline_file.sealed_defaults import without_sealed_defaults
+    from titan.sdk.graph.live_project import live_project
+    from titan.sdk.graph.project_layout import layout_of_graph
+
+    private = live_project(layout).now().private if (layout := layout_of_graph(graph)) else ()
+    sealed = [one.source for one in private if isinstance(one.source, bytes)]
+    return without_sealed_defaults(spec, own.items(), sealed=sealed)
 
 
 def _with_signature(

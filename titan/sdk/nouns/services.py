@@ -240,7 +240,7 @@ class AsyncServices(AsyncNoun):
         force: bool,
         prune: bool,
     ) -> Plan:
-        from titan.pipeline_file.service_plan import fingerprints, private_contents
+        from titan.pipeline_file.service_plan import fingerprints
 
         if prune and only:
             raise UserError("prune needs the whole file, so it cannot be combined with only")
@@ -250,7 +250,7 @@ class AsyncServices(AsyncNoun):
         )
         has_secrets = any(job.secrets for job in loaded.spec.jobs)
         set_ms = await self._client._read(ListSecretTimes(), dict[str, int]) if has_secrets else {}
-        private = await asyncio.to_thread(private_contents, loaded)
+        private = await asyncio.to_thread(loaded.private_contents)
         contents = await self._client._seal(list(private.values())) if private else ()
         prints = await asyncio.to_thread(
             fingerprints,
