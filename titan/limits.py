@@ -43,6 +43,9 @@ COMMAND_NESTING_MAX: Final = 32  # quotes, substitutions and shells: parsing mus
 COMMAND_INTERPRETERS_MAX: Final = 4  # nested `sh -c` and the like: each parses its script again
 COMMAND_OPTIONS_MAX: Final = 128  # words after an interpreter that are searched for its code
 COMMAND_VALUE_CHARS_MAX: Final = 2 * MIB  # all values of one command: Linux's usual ARG_MAX
+VARIABLE_BYTES_MAX: Final = (
+    128 * KIB - 256
+)  # Linux starts no process with a longer one, and its name
 COMMAND_CHARS_SHOWN: Final = 4096  # of what a job runs, in its view
 EXPRESSION_BYTES_PER_ENTRY: Final = 512 * KIB  # read by the conditions of one entry: a few ms
 ANCESTRY_STEPS_MAX: Final = 100_000  # edges followed upwards to check the conditions of one command

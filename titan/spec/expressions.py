@@ -5,7 +5,7 @@ data, no calls but the few functions below, no loops, no host. Every evaluation 
 an `ExpressionError` in our own words, and is the same on every master. What can be refused is refused when
 the expression is declared: unknown names, functions and syntax.
 
-Numbers are 64-bit integers and floats, text and lists have the size that a job's output may have.
+Numbers are 64-bit integers and floats, and a text has at most the data's `CHARS_MAX` characters.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from math import inf
 from typing import Any, Final
 
-from titan.limits import EXPRESSION_CHARS_MAX, EXPRESSION_DEPTH_MAX
+from titan.limits import EXPRESSION_CHARS_MAX, EXPRESSION_DEPTH_MAX, OUTPUT_BYTES_MAX
 from titan.spec import dates, operations, portable, portable_syntax
 from titan.spec.date_functions import DATE_FUNCTIONS
 from titan.spec.item_functions import GLOB, ITEM_FUNCTIONS, MEANT
@@ -62,6 +62,7 @@ RUN_KEYS: Final = (
 )
 FUNCTIONS: Final = {**operations.FUNCTIONS, **DATE_FUNCTIONS, **ITEM_FUNCTIONS}
 JOB_KEYS: Final = ("id", "attempt", "index")
+CHARS_MAX: Final = "chars max"  # among the data: the longest string, by default `OUTPUT_BYTES_MAX`
 
 
 class NotAnExpression(ExpressionError):
@@ -156,7 +157,8 @@ class Expression:
         """What it comes to over `data`, which has some of the names. Raises `ExpressionError`."""
         if self._problem:
             raise ExpressionError(self._problem)
-        return bounded(_value(self._tree, data))
+        data = {CHARS_MAX: OUTPUT_BYTES_MAX, **data}
+        return bounded(_value(self._tree, data), data[CHARS_MAX])
 
     def holds(self, data: Mapping[str, Any]) -> bool:
         """Whether it comes to something true: not false, zero, empty or null."""
@@ -392,7 +394,8 @@ def _value(node: ast.expr, data: Mapping[str, Any]) -> Any:
             signed = number(_value(operand, data))
             return -signed if isinstance(op, ast.USub) else signed
         case ast.BinOp(left=left, op=op, right=right):
-            return bounded(ARITHMETIC[type(op)](_value(left, data), _value(right, data)))
+            found = ARITHMETIC[type(op)](_value(left, data), _value(right, data))
+            return bounded(found, data[CHARS_MAX])
         case ast.Compare():
             return _comparison(node, data)
         case ast.IfExp(test=test, body=body, orelse=otherwise):
@@ -402,7 +405,9 @@ def _value(node: ast.expr, data: Mapping[str, Any]) -> Any:
         case ast.Call(func=ast.Name(id=name), args=[pattern]) if name == GLOB:
             return _look_up(data, GLOB)(FUNCTIONS[GLOB][1](_value(pattern, data)))
         case ast.Call(func=ast.Name(id=name), args=arguments):
-            return bounded(FUNCTIONS[name][1](*(_value(each, data) for each in arguments)))
+            limit = {"chars_max": data[CHARS_MAX]} if name in ("join", "replace") else {}
+            found = FUNCTIONS[name][1](*(_value(each, data) for each in arguments), **limit)
+            return bounded(found, data[CHARS_MAX])
     raise AssertionError(f"unchecked {quoted(node)}")
 
 

@@ -10,7 +10,7 @@ import math
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
-from titan.limits import EXPRESSION_DATA_BYTES_MAX, FOREACH_INSTANCES_MAX, OUTPUT_BYTES_MAX
+from titan.limits import EXPRESSION_DATA_BYTES_MAX, FOREACH_INSTANCES_MAX
 from titan.spec.operations import ExpressionError, number, text
 from titan.spec.portable import quoted
 from titan.spec.typed_values import to_json
@@ -53,9 +53,9 @@ def _relative_to(path: Any, folder: Any) -> str:
     return whole.removeprefix(start)
 
 
-def _replace(value: Any, old: Any, new: Any) -> str:
+def _replace(value: Any, old: Any, new: Any, *, chars_max: int) -> str:
     whole, old, new = text(value), text(old), text(new)
-    _check_length(len(whole) + whole.count(old) * (len(new) - len(old)))
+    _check_length(len(whole) + whole.count(old) * (len(new) - len(old)), chars_max)
     return whole.replace(old, new)
 
 
@@ -65,17 +65,17 @@ def _split(value: Any, separator: Any) -> list[str]:
     return text(value).split(text(separator)) if text(value) else []
 
 
-def _join(values: Any, separator: Any) -> str:
+def _join(values: Any, separator: Any, *, chars_max: int) -> str:
     if not isinstance(values, list):
         raise ExpressionError("join takes a list and a separator")
     parts = [str(one) if type(one) is int else text(one) for one in values]
-    _check_length(sum(map(len, parts)) + len(text(separator)) * (len(parts) - 1))
+    _check_length(sum(map(len, parts)) + len(text(separator)) * (len(parts) - 1), chars_max)
     return text(separator).join(parts)
 
 
-def _check_length(length: int) -> None:
-    if length > OUTPUT_BYTES_MAX:
-        raise ExpressionError(f"a string is longer than {OUTPUT_BYTES_MAX}")
+def _check_length(length: int, chars_max: int) -> None:
+    if length > chars_max:
+        raise ExpressionError(f"a string is longer than {chars_max}")
 
 
 def _range(*bounds: Any) -> list[int]:

@@ -15,7 +15,7 @@ from typing import Any, Final, NamedTuple
 
 import msgspec
 
-from titan.limits import NODES_MAX
+from titan.limits import COMMAND_VALUE_CHARS_MAX, NODES_MAX, OUTPUT_BYTES_MAX
 from titan.spec import globs, portable, sharing, tolerance, values
 from titan.spec.environment_values import filled_names
 from titan.spec.environments import EnvironmentSpec
@@ -54,6 +54,7 @@ FIELDS: Final[Mapping[str, str]] = {  # attribute of the model → field that pe
 }
 # Only in a job with `more_expressions`: those of earlier versions have plain text there.
 _MORE: Final = ("requirements", "requirements_file", "environment", "cache_files")
+_HANDED: Final = ("argv", "args", "kwargs", "env", "secrets")  # to the process, so can be large
 _FIRST: Final = tuple(name for name in FIELDS if name not in _MORE)
 _NUMBERS: Final = {"resources": "resources", "limits": "limits"}  # mappings of names to numbers
 _TIMES: Final = {"timeout_ms": "timeout", "stop_timeout_ms": "stop_timeout"}
@@ -380,12 +381,14 @@ def filled(
     if not spec.expressions:
         return spec
     found: dict[str, Any] = {"expressions": False, "numbers": {}, "more_expressions": False}
+    is_large = version >= Since.LARGE_FAN_OUTS
     for name, value in _fields_of(spec).items():
         if name == "shell" or not _holds(value):
             continue
         is_secret = name == "secrets"
         fill = partial(_text, value_of=value_of, field=shown(FIELDS[name]), is_secret=is_secret)
-        found[name] = _mapped(value, fill)
+        chars_max = COMMAND_VALUE_CHARS_MAX if is_large and name in _HANDED else OUTPUT_BYTES_MAX
+        found[name] = _mapped(value, partial(fill, chars_max=chars_max))
     try:
         found |= _checked(found)
         found |= _packages(spec, found) if spec.more_expressions else {}
@@ -397,13 +400,16 @@ def filled(
     text_of = partial(_as_text, value_of=value_of, field="command")
     variables: dict[str, str] = {}
     if version >= Since.NESTED_QUOTING:
-        command = job_command.filled(spec, text_of, for_people=for_people)
+        command = job_command.filled(spec, text_of, for_people=for_people, splits=is_large)
         variables = command.pop("env", {})
         found |= command
     elif _BEGIN_BYTES in spec.shell:
         found["shell"], variables = quoting_v6.filled(spec.shell, text_of, for_people=for_people)
     if variables:
         found["env"] = {**found.get("env", spec.env), **variables}
+    handed = [found.get(name) for name in _HANDED]
+    if is_large and len(msgspec.msgpack.encode(handed)) > COMMAND_VALUE_CHARS_MAX:
+        raise ExpressionError(f"its values exceed {COMMAND_VALUE_CHARS_MAX} bytes together")
     return msgspec.structs.replace(spec, **found)
 
 
@@ -535,15 +541,16 @@ def _as_text(source: str, value_of: Callable[[Expression], Any], *, field: str) 
 
 
 def _text(
-    text: str, value_of: Callable[[Expression], Any], *, field: str, is_secret: bool = False
+    text: str,
+    value_of: Callable[[Expression], Any],
+    *,
+    field: str,
+    is_secret: bool = False,
+    chars_max: int = OUTPUT_BYTES_MAX,
 ) -> str:
     parts = _parts(text, of_secrets=is_secret)
-    found = bounded(
-        "".join(
-            _as_text(part, value_of, field=field) if isinstance(part, Source) else part
-            for part in parts
-        )
-    )
+    texts = (_as_text(it, value_of, field=field) if isinstance(it, Source) else it for it in parts)
+    found = bounded("".join(texts), chars_max)
     if is_secret and len(_SECRET.findall(found)) != len(_SECRET.findall(text)):
         raise ExpressionError(
             msg("{}: a value next to a secret cannot itself contain a secret reference", field)

@@ -23,12 +23,12 @@ class ExpressionError(ValueError):
     """The expression cannot be read, or has no value for this data. The text is ours and stable."""
 
 
-def bounded(value: Any) -> Any:
+def bounded(value: Any, chars_max: int = OUTPUT_BYTES_MAX) -> Any:
     """The value, which must not be too large."""
     if isinstance(value, int) and not has_64_bits(value):
         raise ExpressionError(msg("integer overflow: the result exceeds 64 bits"))
-    if isinstance(value, str) and len(value) > OUTPUT_BYTES_MAX:
-        raise ExpressionError(msg("a string is longer than {}", OUTPUT_BYTES_MAX))
+    if isinstance(value, str) and len(value) > chars_max:
+        raise ExpressionError(msg("a string is longer than {}", chars_max))
     return value
 
 

@@ -39,7 +39,7 @@ from titan.ids import JobId
 from titan.limits import COMMAND_CHARS_SHOWN, EXPRESSION_DATA_BYTES_MAX, LABEL_VALUE_CHARS_MAX
 from titan.spec import date_uses, dates, editions, portable
 from titan.spec.conditions import ITEM, ITEM_INDEX, is_foreach
-from titan.spec.expressions import FAILURES, OF_RUNS, Expression, parse
+from titan.spec.expressions import CHARS_MAX, FAILURES, OF_RUNS, Expression, parse
 from titan.spec.job_texts import filled, filled_keys
 from titan.spec.json_text import as_value
 from titan.spec.messages import msg
@@ -74,7 +74,7 @@ def data_for(
                 msg("the output of '{}' is too large to use in an expression", job.id)
             )
         if state.version >= Since.LARGE_FAN_OUTS and uncollected(run, job):
-            asked[name] = replace(job, output=_collected(run, job, budget))
+            asked[name] = replace(job, output=collected(run, job, budget))
     size = sum(len(job.output) for job in asked.values())
     if budget is not None:
         budget.read_bytes += size
@@ -97,6 +97,8 @@ def data_for(
         },
         "params": parameters,
     }
+    if state.version >= Since.LARGE_FAN_OUTS:
+        names[CHARS_MAX] = EXPRESSION_DATA_BYTES_MAX
     tests_pickles = is_condition and not editions.is_current(spec.edition)
     if tests_pickles and state.version >= Since.PICKLED_TRUTH:
         for name, job in asked.items():
@@ -136,7 +138,7 @@ def uncollected(run: Run, job: Job) -> int:
     return run.foreach[job.id].listed if is_large else 0
 
 
-def _collected(run: Run, job: Job, budget: Budget | None) -> bytes:
+def collected(run: Run, job: Job, budget: Budget | None = None) -> bytes:
     """Return a fan-out's output from its instances. Raises `ExpressionError`."""
     jobs = read_only(run.jobs)
     items = [jobs[instance_id(job.id, place)] for place in range(uncollected(run, job))]

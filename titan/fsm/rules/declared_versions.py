@@ -18,8 +18,10 @@ def rules_of(state: State, run: Run) -> int:
 
 
 def filling_rules(state: State, run: Run) -> int:
-    """Return the version for filling in a job's expressions. No saved version records `Since.SIZES`."""
+    """Return the version for filling in a job's expressions. No saved version records one above 7."""
     rules = rules_of(state, run)
+    if state.version >= Since.LARGE_FAN_OUTS and rules >= Since.NESTED_QUOTING:
+        return max(rules, Since.LARGE_FAN_OUTS)
     has_sizes = state.version >= Since.SAVED_SIZES and rules >= Since.NESTED_QUOTING
     return max(rules, Since.SIZES) if has_sizes else rules
 

@@ -19,7 +19,9 @@ def check(script: str) -> None:
     template.of_script(_pieces(script, []))
 
 
-def filled(spec: JobSpec, text_of: Callable[[str], str], *, for_people: bool) -> dict[str, Any]:
+def filled(
+    spec: JobSpec, text_of: Callable[[str], str], *, for_people: bool, splits: bool
+) -> dict[str, Any]:
     """The fields that change, with the variables to add in `env`. Raises `ExpressionError`."""
     words = spec.argv + spec.args if spec.argv else (spec.shell,)
     if not any(BEGIN.encode() in word for word in words):
@@ -29,7 +31,7 @@ def filled(spec: JobSpec, text_of: Callable[[str], str], *, for_people: bool) ->
     try:
         parsed = template.of_arguments(pieces) if spec.argv else template.of_script(pieces[0])
         values = _values(sources, text_of)
-        texts, env = parsed.fill(values, prefix=None if for_people else VARIABLE)
+        texts, env = parsed.fill(values, prefix=None if for_people else VARIABLE, splits=splits)
     except CannotQuote as why:
         raise ExpressionError(f"command: {BEGIN} {sources[why.number]} }}}}: {why}") from None
     encoded = tuple([text.encode(errors="surrogateescape") for text in texts])

@@ -12,7 +12,7 @@ from functools import partial
 from itertools import pairwise
 from typing import Final, NamedTuple
 
-from titan.limits import COMMAND_INTERPRETERS_MAX, COMMAND_VALUE_CHARS_MAX
+from titan.limits import COMMAND_INTERPRETERS_MAX, COMMAND_VALUE_CHARS_MAX, VARIABLE_BYTES_MAX
 from titan.spec import portable
 from titan.spec.json_text import decode_json
 from titan.spec.quoting.interpreters import (
@@ -76,18 +76,26 @@ class Template(NamedTuple):
     slots: tuple[Slot, ...]
 
     def fill(
-        self, values: Sequence[str], *, prefix: str | None, escape: Callable[[str], str] = str
+        self,
+        values: Sequence[str],
+        *,
+        prefix: str | None,
+        escape: Callable[[str], str] = str,
+        splits: bool = False,
     ) -> tuple[list[str], dict[str, str]]:
         """Return the words with one value per slot, and the environment variables that they refer to.
 
         The variables are named `prefix` and a number; with None there are none. `escape` is applied to
-        everything that is inserted. Raises `CannotQuote`.
+        everything that is inserted. `splits`: a long value takes several variables. Raises `CannotQuote`.
         """
         names: dict[str, str] = {}
         room = COMMAND_VALUE_CHARS_MAX
 
         def export(text: str) -> str:
             nonlocal room
+            if splits and len(text.encode(errors="replace")) > VARIABLE_BYTES_MAX:
+                step = VARIABLE_BYTES_MAX // 4  # Every reference has the form ${NAME}.
+                return "}${".join(export(text[at : at + step]) for at in range(0, len(text), step))
             room -= 0 if text in names else len(text)
             return names.setdefault(text, f"{prefix}{len(names) + 1}")
 

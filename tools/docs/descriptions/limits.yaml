@@ -14,9 +14,10 @@ Pipelines:
   FOREACH_EDGES_MAX: Instances times dependencies per `foreach`
   EXPRESSION_CHARS_MAX: Expression length
   EXPRESSION_DEPTH_MAX: Expression nesting
-  EXPRESSION_DATA_BYTES_MAX: Outputs read by one expression
+  EXPRESSION_DATA_BYTES_MAX: Outputs read by one expression, and a string that it computes
   COMMAND_NESTING_MAX: Nested quotes, substitutions and shells
-  COMMAND_VALUE_CHARS_MAX: Characters substituted into a command
+  COMMAND_VALUE_CHARS_MAX: Values substituted into a job
+  VARIABLE_BYTES_MAX: Value of an environment variable
   LABELS_PER_RUN_MAX: Labels per run
   LABEL_KEY_CHARS_MAX: Label key length
   LABEL_VALUE_CHARS_MAX: Label value length
