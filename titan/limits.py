@@ -32,6 +32,7 @@ CHUNK_BYTES: Final = 512 * KIB  # one piece of a blob or a log on the wire: two 
 # --- declarations --------------------------------------------------------------------------
 JOBS_PER_RUN_MAX: Final = 200_000
 JOB_SPEC_BYTES_MAX: Final = 64 * KIB  # arguments and environment; larger data is a file
+PARAMETERS_BYTES_MAX: Final = 192 * KIB  # of a saved pipeline's run: a key's value, also in base64
 PARENTS_PER_JOB_MAX: Final = 100_000
 NAME_CHARS_MAX: Final = 128
 RETRIES_MAX: Final = 1000

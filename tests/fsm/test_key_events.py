@@ -13,6 +13,7 @@ from titan.api.runs import CancelRun
 from titan.api.triggers import SetTriggers
 from titan.fsm.kernel import trigger_outbox
 from titan.ids import RunId
+from titan.limits import KV_VALUE_BYTES_MAX
 from titan.master.duties.event_triggers import command_for
 from titan.spec.inputs import Input
 from titan.spec.model import TriggerSpec
@@ -30,10 +31,12 @@ MEMBERS = [
     (KvSetAdd(key="k", member="b"), "b"),
     (KvSetRemove(key="k", member="a"), "a"),
 ]
+ANY, TEXT = Input("any"), Input("string", required=True)
 
 
-def listen(machine, field="value", on="key", what="k"):
-    machine.do(SavePipeline(name="p", jobs=chain("a"), inputs={"got": Input("any")}))
+def listen(machine, field="value", on="key", what="k", *, wanted=ANY, signature=b""):
+    inputs = {"got": wanted}
+    machine.do(SavePipeline(name="p", jobs=chain("a"), inputs=inputs, signature=signature))
     spec = TriggerSpec(on=on, what=what, parameters={"got": f"${{{{ event.{field} }}}}"})
     machine.do(SetTriggers(pipeline="p", triggers={"x": spec}))
     return machine
@@ -102,3 +105,55 @@ def test_version_12_merges_the_writes_of_a_key():
     for value in (b"1", b"2"):
         machine.do(KvPut(key="k", value=value))
     assert started(machine) == [2]
+
+
+@pytest.mark.parametrize("field", ["value", "value if not event.deleted else 'gone'"])
+def test_a_string_parameter_gets_the_stored_text(field):
+    texts = ['{"a": 2}', '"hi"', " 5 ", "1.10", "é\n", f"[{'1' * 30}]", "x" * KV_VALUE_BYTES_MAX]
+    texts += ["null", "NaN", "", "true "] if field == "value" else []
+    machine = listen(MachineDriver(), field, wanted=TEXT)
+    for text in texts:
+        machine.do(KvPut(key="k", value=text.encode()))
+    assert started(machine) == texts
+
+
+@pytest.mark.parametrize(
+    ("form", "value", "expected"),
+    [
+        ("", b"hi", "hi"),
+        ("", b"\xff\0", "/wA="),
+        ("", b"\0", "AA=="),
+        ("byte", b"hi", "aGk="),
+        pytest.param("", b"\xff" * 131_070, "/" * 174_760, id="large"),
+    ],
+)
+def test_bytes_arrive_as_text_or_else_in_base64(form, value, expected):
+    signature = msgspec.json.encode({"formats": {"got": form} if form else {}})
+    machine = listen(MachineDriver(), wanted=TEXT, signature=signature)
+    machine.do(KvPut(key="k", value=value, binary=True))
+    assert started(machine) == [expected]
+
+
+@pytest.mark.parametrize(
+    ("field", "wanted", "value", "expected"),
+    [
+        ("value.a", TEXT, '{"a": "hi"}', "hi"),
+        ("value.a + 1", Input("int"), '{"a": 2}', 3),
+        ("value", Input("int"), '"5"', 5),
+        ("value", Input("date"), '"2027-01-09"', "2027-01-09"),
+        ("value", Input("string", choices=("prod",)), "prod\n", "prod"),
+        ("value", ANY, f"[{'1' * 30}]", f"[{'1' * 30}]"),
+        ("value or 'none'", TEXT, "", "none"),
+    ],
+)
+def test_other_uses_read_the_value_as_json(field, wanted, value, expected):
+    machine = listen(MachineDriver(), field, wanted=wanted)
+    machine.do(KvPut(key="k", value=value.encode()))
+    assert started(machine) == [expected]
+
+
+def test_version_12_refuses_large_parameters():
+    machine = listen(MachineDriver(version=12))
+    run = RunId("r-" + "1" * 20)
+    command = SubmitSaved(run=run, name="p", parameters={"got": "x" * 70_000})
+    assert machine.refuse(command) == "too_large"

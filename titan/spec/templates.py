@@ -12,6 +12,7 @@ import re
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final
 
+from titan.limits import OUTPUT_BYTES_MAX
 from titan.spec import portable
 from titan.spec.expressions import OF_JOBS, Expression, NotAnExpression, parse
 from titan.spec.inputs import scalars
@@ -130,11 +131,12 @@ def filled_in(
     value_of: Callable[[Expression], Any],
     *,
     names: tuple[str, ...] = OF_JOBS,
+    chars_max: int = OUTPUT_BYTES_MAX,
 ) -> dict[str, Any]:
     """The values with what their expressions come to. Raises `ExpressionError` that names the value and
     the expression."""
     return {
-        name: _filled_in(name, parts(value, names), value_of)
+        name: _filled_in(name, parts(value, names), value_of, chars_max)
         if isinstance(value, str) and is_template(value)
         else value
         for name, value in parameters.items()
@@ -142,7 +144,7 @@ def filled_in(
 
 
 def _filled_in(
-    name: str, given: tuple[str | Expression, ...], value_of: Callable[[Expression], Any]
+    name: str, given: tuple[str | Expression, ...], value_of: Callable[[Expression], Any], size: int
 ) -> Any:
     found: list[Any] = []
     for part in given:
@@ -154,7 +156,7 @@ def _filled_in(
             found.append(settled(value) if len(given) == 1 else _text(value))
         except ExpressionError as why:
             raise ExpressionError(f"{name}: {BEGIN} {part.text} {_END}: {why}") from None
-    return found[0] if len(found) == 1 else bounded("".join(found))
+    return found[0] if len(found) == 1 else bounded("".join(found), size)
 
 
 def _text(value: object) -> str:

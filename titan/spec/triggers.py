@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping
+from functools import partial
 from typing import Any, Final, NamedTuple
 
 import msgspec
@@ -17,12 +18,20 @@ from titan.limits import (
     ERROR_TEXT_BYTES_MAX,
     JOB_SPEC_BYTES_MAX,
     KV_KEY_BYTES_MAX,
+    PARAMETERS_BYTES_MAX,
     TRIGGER_LOOK_MS_MIN,
     TRIGGERS_PER_PIPELINE_MAX,
     UPSTREAM_DAYS_BACK_MAX,
 )
 from titan.spec import durations, foreign_words, templates, upstream, values
-from titan.spec.expressions import JSON_LITERALS, OF_EVENTS, Expression, NotAnExpression, parse
+from titan.spec.expressions import (
+    CHARS_MAX,
+    JSON_LITERALS,
+    OF_EVENTS,
+    Expression,
+    NotAnExpression,
+    parse,
+)
 from titan.spec.inputs import scalars, without_date
 from titan.spec.messages import msg
 from titan.spec.model import Input, Scalar, TriggerSpec
@@ -48,6 +57,7 @@ REJECTED: Final = "rejected"  # a webhook request that never became an event
 
 _NAME: Final = re.compile(r"[A-Za-z0-9_-]{1,64}", re.ASCII)
 _NO_COMMIT: Final = ("0" * 40, "0" * 64)  # `after` in a push that deletes a ref
+_VALUE: Final = ("event", "value")
 _KEYS: Final = (*SOURCES, *_OF_DATES, *_DATE_OPTIONS, "secret", "every", "when", "with")
 SCHEMA: Final[Mapping[str, Any]] = {
     "type": "object",
@@ -350,6 +360,7 @@ class Event(NamedTuple):
     data: Any
     kind: str = ""  # as its sender calls it: push, payment_intent.succeeded
     unreadable: tuple[tuple[tuple[str, ...], str], ...] = ()  # keys into `data`, each with why
+    stored: Mapping[str, str] = {}  # by parameter: the text that stands for the whole `event.value`
 
 
 class Verdict(NamedTuple):
@@ -362,7 +373,9 @@ class Verdict(NamedTuple):
 
 def judge(spec: TriggerSpec, event: Event) -> Verdict:
     """Ask the condition of a trigger and take the parameters out of the event."""
-    data = {"event": event.data, "kind": event.kind}
+    # Dates are judged during apply, so they keep the limit of old logs.
+    bytes_max = JOB_SPEC_BYTES_MAX if spec.on == DATE else PARAMETERS_BYTES_MAX
+    data = {"event": event.data, "kind": event.kind, CHARS_MAX: bytes_max}
 
     def why_unreadable(expression: Expression, *, is_condition: bool = False) -> str:
         for keys, why in event.unreadable:
@@ -370,10 +383,14 @@ def judge(spec: TriggerSpec, event: Event) -> Verdict:
                 return why
         return ""
 
-    def value_of(expression: Expression) -> Any:
+    def value_of(name: str, expression: Expression) -> Any:
         if why := why_unreadable(expression):
             raise ExpressionError(why)
         value = expression.value(data)
+        is_whole = name in event.stored and value is event.data["value"]
+        # Other expressions come to the same None or bool without passing it on.
+        if is_whole and (expression.path == _VALUE or not isinstance(value, bool | None)):
+            return event.stored[name]
         return to_json(value).decode() if isinstance(value, list | dict) else value
 
     try:
@@ -387,11 +404,13 @@ def judge(spec: TriggerSpec, event: Event) -> Verdict:
     except ExpressionError as error:
         return Verdict(SKIPPED, {}, _cut(f"when: {error}"))
     try:
-        found = templates.filled_in(spec.parameters, value_of, names=OF_EVENTS)
+        fill = partial(templates.filled_in, names=OF_EVENTS, chars_max=bytes_max)
+        given = spec.parameters.items()
+        found = {name: fill({name: one}, partial(value_of, name))[name] for name, one in given}
     except ExpressionError as error:
         return Verdict(FAILED, {}, _cut(f"with: {error}"))
-    if len(msgspec.msgpack.encode(found)) > JOB_SPEC_BYTES_MAX:
-        why = f"with: the event has more than {JOB_SPEC_BYTES_MAX} bytes for the parameters"
+    if len(msgspec.msgpack.encode(found)) > bytes_max:
+        why = f"with: the event has more than {bytes_max} bytes for the parameters"
         return Verdict(FAILED, {}, why)
     if _builds_deleted_ref(spec, event, found):
         why = "the push deleted the ref; test event.deleted or event.after in `when` to accept it"

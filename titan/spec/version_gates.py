@@ -259,6 +259,9 @@ class Since:
     LARGE_FAN_OUTS: Final = 13  # expressions read a fan-out's list and results above 64 KiB
     EVERY_EVENT: Final = 13  # triggers merge no writes of a key, and drop no waiting event
     SESSIONLESS_TOKENS: Final = 13  # work keeps its author's token also without a client session
+    LARGE_INPUTS: Final = (
+        13  # a run's parameters and the names of a call's inputs can exceed 64 KiB
+    )
 
 
 # The cluster versions that changed what a declaration means, such as the quoting of expressions.

@@ -55,8 +55,9 @@ def key_changed(turn: Turn, key: str, *, member: str | None = None) -> None:
     if not turn.state.listening:
         return
     item = turn.state.kv.get(key)
-    value = None if item is None or item.binary or member is not None else item.value
-    write = KeyWrite(key=plain(key), value=value, member=member, is_deleted=item is None)
+    value = None if item is None or member is not None else item.value
+    flags = {"is_deleted": item is None, "is_binary": item is not None and item.binary}
+    write = KeyWrite(key=plain(key), value=value, member=member, **flags)
     for trigger in _for(turn.state, KEY, write.key, namespace=namespace_of(key)):
         subject = write.key
         if turn.state.version >= Since.EVERY_EVENT:

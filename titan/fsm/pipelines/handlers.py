@@ -319,7 +319,8 @@ def prepare(
         values.setdefault(
             SCHEDULED_TIME, dates.scheduled_ms(date, interval) if date else state.now_ms
         )
-    refusal = runs.why_not_parameters(values) or allowances.why_not_expand(
+    is_large = state.version >= Since.LARGE_INPUTS
+    refusal = runs.why_not_parameters(values, is_large=is_large) or allowances.why_not_expand(
         state, namespace, size=allowances.size_of_run(version)
     )
     if refusal is not None:

@@ -57,6 +57,7 @@ from titan.limits import (
     JOB_SPEC_BYTES_MAX,
     JOBS_PER_RUN_MAX,
     NAME_CHARS_MAX,
+    PARAMETERS_BYTES_MAX,
     REVISION_NAMES_MAX,
 )
 from titan.spec import dates
@@ -301,12 +302,11 @@ def why_not_named(*, run: RunId, **texts: str) -> Rejected | None:
     return None
 
 
-def why_not_parameters(parameters: dict[str, Scalar]) -> Rejected | None:
+def why_not_parameters(parameters: dict[str, Scalar], *, is_large: bool = False) -> Rejected | None:
     """Why a run cannot have these."""
-    if len(msgspec.msgpack.encode(parameters)) > JOB_SPEC_BYTES_MAX:
-        return Rejected(
-            "too_large", msg("parameters can have at most {} bytes", JOB_SPEC_BYTES_MAX)
-        )
+    bytes_max = PARAMETERS_BYTES_MAX if is_large else JOB_SPEC_BYTES_MAX
+    if len(msgspec.msgpack.encode(parameters)) > bytes_max:
+        return Rejected("too_large", msg("parameters can have at most {} bytes", bytes_max))
     return None
 
 

@@ -41,9 +41,10 @@ class KeyWrite(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     since: ClassVar[int] = 13
     key: str
-    value: bytes | None = None  # None for a deleted or binary key, and for a set
+    value: bytes | None = None  # None for a deleted key, and for a set
     member: str | None = None  # that was added to a set or removed from it
     is_deleted: bool = False
+    is_binary: bool = False
 
     @property
     def size_bytes(self) -> int:

@@ -40,6 +40,7 @@ from titan.limits import (
     CALL_INPUTS_BYTES_MAX,
     OUTDATED_ANCESTORS_MAX,
     REPLACES_LISTED_MAX,
+    VARIABLE_BYTES_MAX,
 )
 from titan.master.discovery.routes import services_of
 from titan.master.dispatch.authority import authority_of
@@ -232,6 +233,8 @@ def _order(
             "worker %s is older and runs '%s' without %s", attempt.worker, job.id, part, extra=about
         )
     env = variables({name: _text(value) for name, value in parameters.items()}) | dated
+    if spec.call is not None:  # It has them as arguments, and would not start with such a variable.
+        env = {name: one for name, one in env.items() if len(one.encode()) <= VARIABLE_BYTES_MAX}
     if run.namespace != DEFAULT_NAMESPACE:
         env[namespaces.VARIABLE] = run.namespace
     if spec.instance_of and ITEM in spec.env:

@@ -1,6 +1,7 @@
 Pipelines:
   JOBS_PER_RUN_MAX: Jobs per run
   JOB_SPEC_BYTES_MAX: Job definition, with arguments and environment
+  PARAMETERS_BYTES_MAX: Parameters of a saved pipeline's run
   PARENTS_PER_JOB_MAX: Dependencies per job
   NODES_MAX: Nodes per job
   NAME_CHARS_MAX: Name length
