@@ -34,6 +34,7 @@ JOBS_PER_RUN_MAX: Final = 200_000
 JOB_SPEC_BYTES_MAX: Final = 64 * KIB  # arguments and environment; larger data is a file
 PARAMETERS_BYTES_MAX: Final = 192 * KIB  # of a saved pipeline's run: a key's value, also in base64
 PARENTS_PER_JOB_MAX: Final = 100_000
+INPUT_NAMES_BYTES_MAX: Final = 1 * MIB  # unpacked from one command; an order has them twice
 NAME_CHARS_MAX: Final = 128
 RETRIES_MAX: Final = 1000
 PREPARATION_RETRIES_MAX: Final = 3  # in edition 2, as many as edition 1 has by default

@@ -1,11 +1,14 @@
 """A fan-out's list and results reach every reader, also above the size of an inline output."""
 
+import functools
 import json
 from types import SimpleNamespace
 
 import pytest
 
-from tests.cluster.cluster import titan
+from tests.cluster.cluster import titan, wait_until
+from tests.contract.programs import PYPROJECT, write_files
+from titan.limits import KV_VALUE_BYTES_MAX
 from titan.mcp.operations import OverviewTools
 from titan.sdk import TitanJob
 
@@ -82,3 +85,86 @@ async def test_a_fan_out_takes_a_list_from_a_large_output(shared, text, reason):
     run, views = await finished(shared, [TitanJob("find", script_content=code), each])
     assert reason in views["each"].reason
     assert await shared.client.jobs.output(run, "each") == (None if reason else [0, 1, 2])
+
+
+TASKS = """
+from titan.sdk import task
+
+@task
+def one(i: int, size: int = 1) -> str:
+    return "é'" * size
+
+@task
+def report(rows: list[str]) -> int:
+    return len("".join(rows))
+
+@task
+def measure(text: str) -> int:
+    return len(text)
+
+@task
+def a_long_name_that_the_ids_of_all_its_calls_repeat_because_they_begin_with_that_of_their_parent():
+    return report.submit(one.map(range(600))).result()
+"""
+LONG_NAME = TASKS.rpartition("def ")[2].partition("(")[0]
+COLLECT = """
+name: collect
+jobs:
+  - {id: one, function: "t.py:one", foreach: range(12), kwargs: {i: "${{ item }}", size: 10000}}
+  - {id: kwargs, function: "t.py:report", depends_on: one, kwargs: {rows: "${{ outputs.one }}"}}
+  - id: joined
+    function: t.py:measure
+    depends_on: one
+    kwargs: {text: "${{ join(outputs.one, '') }}"}
+  - id: command
+    depends_on: one
+    command: printf %s '${{ outputs.one }}' > "$TITAN_OUTPUT"
+  - id: nested
+    depends_on: one
+    command: [sh, -c, 'printf %s "${{ outputs.one }}" > "$TITAN_OUTPUT"']
+  - {id: env, depends_on: one, command: "true", env: {ROWS: "${{ outputs.one }}"}}
+"""
+AFTER = """
+name: after
+triggers:
+  ended: {pipeline: collect, when: "True", with: {text: "${{ event.outputs.one[11] }}"}}
+  written: {key: text, with: {text: "${{ event.value }}"}}
+jobs: [{id: a, function: "t.py:measure"}]
+"""
+
+
+async def deployed(cluster, folder, *names):
+    write_files(folder, {**PYPROJECT, "t.py": TASKS, "collect.yaml": COLLECT, "after.yaml": AFTER})
+    for name in names:
+        env = {"TITAN_MASTERS": cluster.addresses[0]}
+        code, _, said = await titan("deploy", name, cwd=folder, env=env)
+        assert code == 0, said
+
+
+async def test_an_expression_hands_over_large_results(shared, tmp_path):
+    await deployed(shared, tmp_path, "after.yaml")
+    client = shared.client
+    await client.pipelines.save(tmp_path / "collect.yaml")
+    run = str(await client.pipelines.run("collect"))
+    await shared.wait_over(run, timeout_s=60)
+    views, rows = await shared.jobs(run), ["é'" * 10_000] * 12
+    assert "Argument list too long" in views.pop("env").reason
+    assert {name: one.reason for name, one in views.items() if one.state != "COMPLETED"} == {}
+    names = "kwargs", "joined", "command", "nested"
+    assert [await client.jobs.output(run, one) for one in names] == [240_000, 240_000, rows, rows]
+
+    await client.store.set("text", "x" * KV_VALUE_BYTES_MAX)
+
+    sizes, look = set(), functools.partial(client.runs.list, pipeline="after")
+    for one in await wait_until(look, lambda found: len(found) == 2, timeout_s=30):
+        await shared.wait_over(one.id, timeout_s=30)
+        sizes.add(await client.jobs.output(one.id, "a"))
+    assert sizes == {20_000, KV_VALUE_BYTES_MAX}
+
+
+async def test_a_task_passes_on_more_futures_than_a_declaration_can_name(shared, tmp_path):
+    await deployed(shared, tmp_path, f"t.py:{LONG_NAME}")
+    run = str(await shared.client.pipelines.run(LONG_NAME))
+    await shared.wait_over(run, timeout_s=60)
+    assert (await shared.jobs(run))[LONG_NAME].reason == ""
+    assert await shared.client.jobs.output(run, LONG_NAME) == 1200

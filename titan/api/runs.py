@@ -15,7 +15,17 @@ from titan.spec.budgets import BudgetSpec
 from titan.spec.dates import Interval
 from titan.spec.model import Concurrency, JobSpec, Scalar
 from titan.spec.notify import Rules as NotifyRules
-from titan.spec.versions import Since2, Since4, Since5, Since6, Since7, Since8, Since10, Since11
+from titan.spec.versions import (
+    Since2,
+    Since4,
+    Since5,
+    Since6,
+    Since7,
+    Since8,
+    Since10,
+    Since11,
+    Since13,
+)
 
 ORIGINS: Final = (
     "manual",
@@ -87,6 +97,7 @@ class AddJobs(ClientCommand, frozen=True, kw_only=True, tag="run.add_jobs"):
     replays: Since8[bool] = False  # its later attempts reuse its calls
     history: Since8[dict[str, bytes]] = {}  # entries for them: `titan/sdk/task/history.py`
     is_request: Since11[bool] = False  # its gates ask for approvals that the task waits for
+    inputs: Since13[dict[JobId, bytes]] = {}  # by job: see `_packed` in `submission.py`
 
 
 class CancelRun(ClientCommand, frozen=True, kw_only=True, tag="run.cancel"):

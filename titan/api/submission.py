@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import heapq
+import zlib
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
@@ -15,6 +16,7 @@ from titan.ids import JobId, RunId
 from titan.limits import (
     ENTRY_BYTES_MAX,
     ENTRY_MARGIN_BYTES,
+    INPUT_NAMES_BYTES_MAX,
     JOB_SPEC_BYTES_MAX,
     JOBS_PER_RUN_MAX,
     STAGE_JOBS_MAX,
@@ -66,12 +68,43 @@ def addition(
     """One command that adds jobs to a run. It is atomic, so it cannot be split: `LimitExceeded`."""
     command = AddJobs(run=run, jobs=tuple(jobs), by=by, detached=tuple(map(JobId, detached)))
     size = sum(_size(job) for job in jobs) + _FRAMING_BYTES
+    if size > COMMAND_BYTES_MAX and (packed := _packed(command)).inputs:
+        command, size = packed, len(encode_command(packed))
     if size > COMMAND_BYTES_MAX:
         raise LimitExceeded(
             f"{len(jobs)} jobs of {size} bytes are too many to add at once",
-            hint="add them in several steps, parents first, or submit them as a run of their own",
+            hint="add them in several steps, parents first, or combine many results in groups",
         )
     return command
+
+
+def _packed(command: AddJobs) -> AddJobs:
+    """Send long lists of inputs once and compressed, instead of as inputs and as their first parents."""
+    jobs, inputs = list[JobSpec](), dict[JobId, bytes]()
+    for job in command.jobs:
+        names = job.call.inputs if job.call else ()
+        is_packed = (
+            sum(map(len, names)) > JOB_SPEC_BYTES_MAX and job.depends_on[: len(names)] == names
+        )
+        jobs.append(job.with_inputs((), parents=job.depends_on[len(names) :]) if is_packed else job)
+        inputs |= {job.id: "\0".join(names).encode()} if is_packed else {}
+    if sum(map(len, inputs.values())) > INPUT_NAMES_BYTES_MAX:
+        return command
+    inputs = {name: zlib.compress(one) for name, one in inputs.items()}
+    return msgspec.structs.replace(command, jobs=tuple(jobs), inputs=inputs)
+
+
+def unpacked(command: AddJobs) -> Iterator[JobSpec]:
+    """Yield its jobs as they were declared. Raises `ValueError` and `zlib.error`."""
+    room = INPUT_NAMES_BYTES_MAX
+    for job in command.jobs:
+        names: tuple[JobId, ...] = ()
+        if job.id in command.inputs:
+            data = (reader := zlib.decompressobj()).decompress(command.inputs[job.id], room + 1)
+            if (room := room - len(data)) < 0 or not reader.eof:
+                raise ValueError(job.id)
+            names = tuple(map(JobId, data.decode().split("\0")))
+        yield job.with_inputs(names, parents=names + job.depends_on) if names else job
 
 
 def _groups(jobs: Sequence[JobSpec], *, room: int) -> Iterator[tuple[JobSpec, ...]]:
@@ -119,8 +152,8 @@ def parents_first(jobs: Sequence[JobSpec]) -> Sequence[JobSpec]:
 
 def _size(job: JobSpec) -> int:
     size = len(_encoder.encode(job))
-    if size > JOB_SPEC_BYTES_MAX:  # parents have a limit of their own
-        own = len(_encoder.encode(msgspec.structs.replace(job, depends_on=())))
+    if size > JOB_SPEC_BYTES_MAX:  # parents, and so inputs, have a limit of their own
+        own = len(_encoder.encode(job.with_inputs((), parents=())))
         if own > JOB_SPEC_BYTES_MAX:
             raise LimitExceeded(
                 f"job {job.id!r} takes {own} bytes; at most {JOB_SPEC_BYTES_MAX}",

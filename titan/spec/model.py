@@ -501,6 +501,11 @@ class JobSpec(
         """Whether its log can have the marks of `wire/log_streams.py`."""
         return self.tells_stderr or bool(self.console)
 
+    def with_inputs(self, inputs: tuple[JobId, ...], *, parents: tuple[JobId, ...]) -> "JobSpec":
+        """With these parents, and these inputs if it is a call."""
+        call = self.call and msgspec.structs.replace(self.call, inputs=inputs)
+        return msgspec.structs.replace(self, call=call, depends_on=parents)
+
 
 SCHEDULED_TIME: Final = "scheduled_time_ms"  # the parameter with the nominal time of a firing
 USES_SCHEDULED_TIME: Final = b"params.scheduled_time_ms"  # then a manual run gets the current time

@@ -67,7 +67,10 @@ def make_job(spec: JobSpec, *, version: int, rules: int = 0) -> Job | Rejected:
 def _job(spec: JobSpec, *, version: int, like: Job | None = None) -> Job | Rejected:
     """Build the job for a valid declaration. `like` is a job with the same `_form`."""
     data = encode_spec(spec)
-    if len(data) > limits.JOB_SPEC_BYTES_MAX:
+    size = len(data)
+    if size > limits.JOB_SPEC_BYTES_MAX and version >= Since.LARGE_INPUTS:
+        size = len(encode_spec(spec.with_inputs((), parents=())))  # They are among its parents.
+    if size > limits.JOB_SPEC_BYTES_MAX:
         why = msg(
             "job '{}': more than {} bytes; put large data in a file",
             spec.id,

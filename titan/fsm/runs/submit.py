@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import zlib
 from collections import ChainMap
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
@@ -10,6 +11,7 @@ import msgspec
 
 from titan.api.runs import AddJobs, SubmitRun
 from titan.api.states import RunState
+from titan.api.submission import unpacked
 from titan.fsm.budgets import debits as budgets
 from titan.fsm.channels import telling
 from titan.fsm.channels.handlers import why_not_notify
@@ -343,7 +345,11 @@ def _check_addition(
     is_own = adder is not None and adder.run == run.id
     if not is_own and (refusal := why_closed(state, run, is_rerun=False)):
         return refusal
-    asked = added.look_up(state, run, cmd.jobs, at)
+    try:
+        declared = tuple(unpacked(cmd))
+    except (ValueError, zlib.error):
+        return Rejected("invalid", "the inputs of a call cannot be unpacked")
+    asked = added.look_up(state, run, declared, at)
     if isinstance(asked, Rejected):
         return asked
     specs = (*asked.new, *asked.replacing)

@@ -3,6 +3,7 @@ Pipelines:
   JOB_SPEC_BYTES_MAX: Job definition, with arguments and environment
   PARAMETERS_BYTES_MAX: Parameters of a saved pipeline's run
   PARENTS_PER_JOB_MAX: Dependencies per job
+  INPUT_NAMES_BYTES_MAX: IDs of the calls whose results one call takes
   NODES_MAX: Nodes per job
   NAME_CHARS_MAX: Name length
   DESCRIPTION_CHARS_MAX: Description of a pipeline or job
