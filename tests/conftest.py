@@ -21,6 +21,7 @@ from hypothesis.internal.conjecture import providers
 
 from titan.cli import local
 from titan.common.user_log import warn_once
+from titan.sdk.transport.discovery import selected_masters
 from titan.spec import fast_paths
 from titan.spec.field_rules import Fast
 
@@ -34,6 +35,10 @@ os.environ["TITAN_RUN_AS"] = "root"
 os.environ["PATH"] = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
 # Backups create recovery keys there.
 os.environ["XDG_STATE_HOME"] = _STATE = tempfile.mkdtemp(prefix="titan-state-")
+if (
+    selected_masters()
+):  # No test may send its work to the cluster in which a developer is logged in.
+    os.environ["XDG_CONFIG_HOME"] = _STATE
 atexit.register(shutil.rmtree, _STATE, ignore_errors=True)
 
 settings.register_profile(

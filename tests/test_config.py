@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from titan.config import join_address, split_address, split_addresses
+from titan.config import as_typed, join_address, split_address, split_addresses
 from titan.errors import UserError
 
 
@@ -26,3 +26,15 @@ def test_an_ipv6_address_with_a_port_needs_no_brackets() -> None:
 def test_addresses_may_be_divided_as_people_do() -> None:
     for text in ("a:1,b:2", "a:1, b:2,", " a:1 b:2", "a:1; b:2\n"):
         assert split_addresses(text) == ("a:1", "b:2")
+
+
+@pytest.mark.parametrize(
+    ("typed", "meant"),
+    [
+        ("a,10.0.0.1", ("a:9090", "10.0.0.1:9090")),
+        ("fd00::1,fd00::1:2", ("[fd00::1]:9090", "[fd00::1:2]:9090")),
+        ("[fd00::1],[::1]:7,a:9090,a", ("[fd00::1]:9090", "[::1]:7", "a:9090")),
+    ],
+)
+def test_ports_are_optional_in_a_list(typed, meant):
+    assert split_addresses(typed) == split_addresses(as_typed(meant)) == meant

@@ -162,9 +162,9 @@ def test_new_installs_use_separate_users_and_old_ones_move_on_request(calls, tmp
     )
     monkeypatch.setattr(
         module,
-        "_place",
+        "place_of",
         lambda name, is_own: module.Place(
-            tmp_path, tmp_path / "env", tmp_path / name, ("systemctl",)
+            tmp_path, tmp_path / "env", tmp_path / name, is_own=False
         ),
     )
 

@@ -67,7 +67,7 @@ def test_commands_that_only_look_load_nothing_that_submits_or_draws() -> None:
     [
         (["nod"], 2, "No such command 'nod'"),
         (["node"], 2, "--data"),
-        (["runs", "--masters", "nonsense"], 2, "invalid address"),
+        (["runs", "--masters", "non:sense"], 2, "invalid address"),
         (["runs", "--masters", "http://127.0.0.1:9080"], 2, "is a URL"),
         (["run", "absent.yaml"], 2, "absent.yaml"),
         (["store", "set", "key"], 2, "either VALUE or --from-file"),

@@ -40,7 +40,12 @@ words = sys.argv[1:]
 if words[:1] == ["install"]:  # without root, and safe although it is loopback
     from titan.cli.servers import install
     install._BOOTED = pathlib.Path("/")
-    own = ["--tls"] if "master" in words else ["--name", pathlib.Path.home().name]
+    name = pathlib.Path.home().name
+    own = ["--name", name]
+    if "node" in words:  # All the peers are on this machine.
+        peers = words[words.index("--peers") + 1].split(",")
+        listen = next(one for one in peers if f".{{name[1:]}}:" in one)
+        own = ["--tls", "--listen", listen, "--http", f"127.0.0.{{name[1:]}}:{http}", "--slots", "1"]
     words = ["install", "--user", *words[1:], *own]
 if words[:1] == ["doctor"]:  # on its own machine
     from titan.cli.checkup import processes
@@ -82,10 +87,8 @@ class Book:
     def __init__(self, folder: Path, *, hook: str) -> None:
         self.folder = folder
         ((port, http),) = quiet_ports(1)
-        self._exports: list[str] = []
         self._given = {
-            r"10\.0\.0\.(\d+):9090": rf"127.0.0.\1:{port}",
-            r"10\.0\.0\.(\d+):9080": rf"127.0.0.\1:{http}",
+            r"10\.0\.0\.(\d+)": rf"127.0.0.\1:{port}",
             r"127\.0\.0\.1:9190": f"127.0.0.1:{quiet_ports(1)[0][0]}",
             r"/mnt/": f"{folder}/mnt/",
             r"https://hooks\.example\.org/titan": hook,
@@ -98,7 +101,9 @@ class Book:
             ("systemctl", SYSTEMD), ("journalctl", SYSTEMD),
         ):  # fmt: skip
             (self._tools / name).write_text(
-                text.format(python=sys.executable, forked=forks.program(), script=forks.SCRIPT)
+                text.format(
+                    python=sys.executable, forked=forks.program(), script=forks.SCRIPT, http=http
+                )
             )
             (self._tools / name).chmod(0o755)
 
@@ -114,10 +119,6 @@ class Book:
             text = re.sub(written, meant, text)
         for kind in set(re.findall(r"titan-join-(\w+)-…", text)):
             text = text.replace(f"titan-join-{kind}-…", await self._token(kind))
-        if block.machine == LAPTOP:
-            exports = re.findall(r"^export .*$", text, re.MULTILINE)
-            text = "\n".join((*self._exports, text))
-            self._exports += exports
         home, begun_s = self.home(block.machine), time.monotonic()
         process = await asyncio.create_subprocess_exec(
             "bash", "-ec", text, cwd=home, env=self._environment(home),

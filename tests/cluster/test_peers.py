@@ -48,24 +48,23 @@ def machine_b(monkeypatch: pytest.MonkeyPatch) -> dict[str, list[str]]:
 
 
 def test_each_machine_takes_its_own_entry(machine_b: dict[str, list[str]]) -> None:
-    peers = founders.read_peers("a,b,c:7")
-    assert peers == ("a:9090", "b:9090", "c:7")
-    assert founders.own_address(peers, has_data=True, has_bind=False) == "b:9090"
-    assert founders.http_of("b:9090", peers=peers) == "127.0.0.1:9080"
+    peers = ("a:9090", "b:9090", "c:7")
+    assert founders.own_address(peers, has_data=True, say=print) == "b:9090"
+    assert founders.http_port_of("b:9090", peers=peers) == 9080
     with pytest.raises(UserError, match="none of --peers"):
-        founders.own_address(("a:1", "c:1"), has_data=False, has_bind=False)
+        founders.own_address(("a:1", "c:1"), has_data=False, say=print)
 
 
 def test_a_name_that_is_loopback_here_needs_a_bind_address(machine_b: dict[str, list[str]]) -> None:
+    founders.check_reachable("b:1")
     machine_b["b"] = ["127.0.1.1"]
     with pytest.raises(UserError, match="cannot connect"):
-        founders.own_address(("a:1", "b:1"), has_data=False, has_bind=False)
-    assert founders.own_address(("a:1", "b:1"), has_data=False, has_bind=True) == "b:1"
+        founders.check_reachable("b:1")
 
 
 @pytest.mark.usefixtures("machine_b")
 def test_masters_of_one_machine_get_other_http_ports_and_no_foreign_data() -> None:
     peers = ("127.0.0.1:9081", "127.0.0.1:7002", "127.0.0.1:7003")
-    assert [founders.http_of(one, peers=peers)[-4:] for one in peers] == ["9080", "9082", "9083"]
+    assert [founders.http_port_of(one, peers=peers) for one in peers] == [9080, 9082, 9083]
     with pytest.raises(UserError, match="several of --peers"):
-        founders.own_address(peers, has_data=True, has_bind=False)
+        founders.own_address(peers, has_data=True, say=print)

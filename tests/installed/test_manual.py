@@ -63,7 +63,7 @@ def test_the_readme_works_as_typed_in_a_new_clone_and_an_empty_home(open_folder)
     copy += f" | tar -c --ignore-failed-read --null -T - | tar -x -C {clone}"
     subprocess.run(f"{copy} && chown -R {CLIENT_USER} {clone}", shell=True, cwd=ROOT, check=True)
     lines = []
-    for block in blocks("../README.md"):
+    for block in followed("../README.md"):  # `test_three_machines.py` types the other block.
         assert block.file or block.language == "sh", f"README.md:{block.line} cannot be typed"
         saved = f"printf %s {shlex.quote(block.text)} > {block.file}"
         lines += [saved] if block.file else [line for line, _ in block.commands()]

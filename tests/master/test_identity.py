@@ -50,7 +50,6 @@ def test_a_file_where_the_directory_should_be_is_a_clear_error(tmp_path: Path) -
 @pytest.mark.parametrize(
     ("settings", "says"),
     [
-        ({"tls": True, "peers": ("127.0.0.1:9090", "127.0.0.1:2")}, "starts with one master"),
         ({"tls": True, "join": ("127.0.0.1:1",)}, "needs a token"),
         ({"listen": "nonsense"}, "invalid address"),
         ({"peers": ("127.0.0.1:1", "127.0.0.1:2")}, "own address"),

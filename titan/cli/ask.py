@@ -12,7 +12,7 @@ import click
 from titan.config import split_address
 from titan.errors import TitanError, Unavailable
 from titan.sdk import caller
-from titan.sdk.transport.discovery import first_masters
+from titan.sdk.transport.discovery import first_masters, selected_masters
 
 if TYPE_CHECKING:
     from titan.sdk import AsyncClient
@@ -84,10 +84,10 @@ async def _reach(transport: Transport) -> None:
     # A job retries its own cluster through a network outage.
     is_own = "TITAN_ATTEMPT" in os.environ and addresses == first_masters(None)
     if not is_own and not await anyone_listens(addresses, if_silent=True):
-        raise Unavailable(
-            f"cannot reach a master at {', '.join(addresses)}",
-            hint="start a cluster with `titan up`, or set --masters or TITAN_MASTERS",
-        )
+        hint = "start a cluster with `titan up`, or set --masters or TITAN_MASTERS"
+        if addresses == selected_masters():
+            hint = "you are logged in there: start its masters, or leave it with `titan logout`"
+        raise Unavailable(f"cannot reach a master at {', '.join(addresses)}", hint=hint)
 
 
 async def _served(

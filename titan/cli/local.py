@@ -24,11 +24,9 @@ from typing import Final
 
 import titan
 from titan.cli.forked import Fork
-from titan.config import PORT_MAX
+from titan.config import HTTP_PORT, MASTER_PORT, PORT_MAX
 from titan.errors import UserError
 
-MASTER_PORT: Final = 9090
-HTTP_PORT: Final = 9080
 PORTS_TRIED_MAX: Final = 1000
 QUIET_PORTS: Final = (20_000, 30_000)
 CLAIMS_MAX: Final = 64

@@ -124,8 +124,8 @@ def masters_option(**settings: Any) -> Decorator:
         "--masters",
         envvar="TITAN_MASTERS",
         metavar="H:P,…",
-        help="Master addresses; one reachable master is enough.  [default: $TITAN_MASTERS or "
-        "127.0.0.1:9090]",
+        help="Master addresses; one reachable master is enough.  [default: $TITAN_MASTERS, a "
+        "client's last login, or 127.0.0.1:9090]",
         **{"callback": _addresses, **settings},
     )
 

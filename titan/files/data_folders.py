@@ -19,6 +19,7 @@ from titan.errors import UserError
 MARK: Final = ".titan-data"
 CREDENTIALS: Final = "tls"  # certificate and key of a master or worker in a safe cluster
 KEYRING: Final = "keyring.json"  # the keys of a safe cluster, on its masters
+NODE_WORKER: Final = "worker"  # in the data of a master that also runs jobs
 _GIT: Final = ".gitignore"
 _TEXT: Final = (
     "Titan keeps its data in this folder. The data does not travel with projects or jobs.\n"
@@ -42,6 +43,8 @@ _KINDS: Final = (
             "history",
             "peers.json*",
             "launched",
+            NODE_WORKER,
+            f"{NODE_WORKER}.log*",
             "restoring",
             CREDENTIALS,
             "keyring.*",

@@ -15,5 +15,9 @@ def is_temporary() -> bool:
 
 def lasting_folder(kind: str) -> Path:
     """Return where all temporary clusters of this user keep one kind of data, such as `volumes`."""
-    data = os.environ.get("XDG_DATA_HOME") or os.path.expanduser("~/.local/share")  # noqa: PTH111
-    return Path(data, "titan", "temporary", kind)
+    return user_data_folder() / "titan" / "temporary" / kind
+
+
+def user_data_folder() -> Path:
+    """Return the folder in which this user's programs keep their data."""
+    return Path(os.environ.get("XDG_DATA_HOME") or os.path.expanduser("~/.local/share"))  # noqa: PTH111

@@ -48,19 +48,25 @@ async def run_master(
     ready: Callable[[str], None] | None = None,
     runtime: Runtime | None = None,
 ) -> None:
-    """Run one master until `stop` is set. `ready` is told in one line once it serves.
+    """Run one master until `stop` is set. `ready` is told once it serves, or what it waits for.
 
     Raises `UserError` for what the caller can mend and `Fatal` when the data must not be used.
     """
     config.check()
     config = keep_joining(config)
     make_room()
+    resolved: MasterConfig | None = config
     if config.join_secret:
         from titan.master.duties.join_secret import resolve
 
-        if (resolved := await resolve(config, stop=stop)) is None:
-            return
-        config = resolved
+        resolved = await resolve(config, stop=stop)
+    elif config.is_node:
+        from titan.master.membership import forming
+
+        resolved = await forming.resolve(config, stop=stop, say=ready or log.warning)
+    if resolved is None:
+        return
+    config = resolved
     if config.http and not config.is_temporary:
         importlib.import_module(_HTTP_SERVER)  # now: later it would stall the member of a cluster
     async with AsyncExitStack() as stack:

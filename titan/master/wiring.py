@@ -288,6 +288,7 @@ class Master:
             routes=self.forwarding,
             leads=self.leads,
             keys=self.keys,
+            masters=self.member.masters,
             has_left=self.member.transport.was_removed,
             catch_up=self.forwarding.catch_up,
             write=self.writes.as_master,
@@ -398,7 +399,7 @@ class Master:
         return Http(
             tls=security.credentials.pages if security else None,
             address=config.http,
-            bind=config.bind,
+            bind=config.bind_host(config.http),
             public=PublicUrl.parse(config.public_url),
             proxies=TrustedProxies(config.trusted_proxies),
             local_users=self.local_users,

@@ -321,7 +321,7 @@ class TitanClient(ClientBase):
     Its methods are grouped like the commands: `client.runs.list()` is `titan runs list`.
 
     - `masters`: `"host:port,host:port"` or a list. Defaults to `TITAN_MASTERS`, then `TITAN_HOST` and
-      `TITAN_PORT`, then 127.0.0.1:9090. One master is enough to discover the others.
+      `TITAN_PORT`, then your last login, then 127.0.0.1:9090. One master is enough to discover the others.
     - `namespace`: defaults to `TITAN_NAMESPACE` (in a job, the run's namespace), then "default".
     - `deadline`: how long each call is retried across failovers, by default 30 seconds. A retried
       call takes effect once.

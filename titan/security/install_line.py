@@ -8,7 +8,10 @@ later, for a master with the CA that the token names.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Final
+
+from titan.config import as_typed
 
 # -I keeps modules in the current folder from running as root.
 _PYTHON: Final = (
@@ -18,6 +21,7 @@ _PYTHON: Final = (
     'sys.exit("error: the download has another SHA-256")\''
 )
 MACHINES: Final = ("master", "worker")  # roles of tokens
+FOR_PEERS: Final = "first peers"  # the name of a master token that ends once they have all joined
 
 
 def install_line(url: str, *, token: str = "") -> str:
@@ -36,4 +40,20 @@ def first_lines(url: str, *, master: str, worker: str, admin: str) -> tuple[str,
         f"  {install_line(url, token=worker)}",
         "or logs in the first admin, on a laptop:",
         f"  {install_line(url, token=admin)}",
+    )
+
+
+def node_lines(
+    peers: Sequence[str], *, master: str, worker: str, admin: str, program: str = "titan"
+) -> tuple[str, ...]:
+    """What the first node of a new cluster prints. `master` is "" if the others have their token."""
+    listed, others = as_typed(peers), as_typed(peers[1:]).replace(",", ", ")
+    for_peers = (f"On {others}:", f"  {program} node --peers {listed} --token {master}")
+    return (
+        "This is a new, secure cluster. The following lines are valid for one day.",
+        *(for_peers if master and others else ()),
+        "On further machines that run jobs:",
+        f"  {program} worker --masters {listed} --token {worker}",
+        "On a laptop, where `titan ui` then opens the dashboard:",
+        f"  titan login {listed} --token {admin}",
     )

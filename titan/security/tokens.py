@@ -18,6 +18,8 @@ from titan.wire.distrust import distrust
 JOIN: Final = "join"  # for machines: `role` says master or worker, `authority` the digest to expect
 ACCESS: Final = "access"  # for people's sessions, programs and tasks
 
+OFFLINE: Final = "new"  # as the authority of a token that was made before its cluster
+
 _ALPHABET: Final = "0123456789abcdefghjkmnpqrstvwxyz"  # Crockford's base 32: no i, l, o, u
 _ID_CHARS: Final = 10
 _SECRET_BYTES: Final = 16
@@ -70,6 +72,11 @@ class Token:
 def matches(secret: bytes, digest: bytes) -> bool:
     """Whether it is the secret that was hashed; takes as long for a wrong one."""
     return hmac.compare_digest(hashlib.sha256(secret).digest(), digest)
+
+
+def proof_of(authority: str, *, token_digest: bytes) -> bytes:
+    """Return how a cluster shows the holder of an offline token that this authority is its own."""
+    return hmac.digest(token_digest, f"authority {authority}".encode(), "sha256")
 
 
 def _checksum(body: str) -> str:

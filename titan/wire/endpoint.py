@@ -24,7 +24,7 @@ from typing import Final
 import msgspec
 
 from titan import __version__
-from titan.config import join_address, split_address
+from titan.config import ALL_INTERFACES, join_address, split_address
 from titan.errors import (
     AccessDenied,
     ConnectionLost,
@@ -177,7 +177,7 @@ def trusting_anybody() -> ssl.SSLContext:
     return anybody
 
 
-async def ask_roots(address: str, *, timeout_s: float = 5.0) -> Roots:
+async def ask_roots(address: str, *, timeout_s: float = 5.0, token_id: str = "") -> Roots:
     """What a master says of its cluster's authorities and of the time. Nothing of it is proved."""
     anybody, hello = trusting_anybody(), Hello(role=ROLE_JOINER)
     try:
@@ -185,7 +185,7 @@ async def ask_roots(address: str, *, timeout_s: float = 5.0) -> Roots:
     except ssl.SSLError as error:
         raise explained(error, address) from None
     try:
-        answer = await connection.call(GetRoots(), timeout_s=timeout_s)
+        answer = await connection.call(GetRoots(token_id=token_id), timeout_s=timeout_s)
     finally:
         connection.close()
     if not isinstance(answer, Roots):
@@ -423,8 +423,9 @@ class Door:
 
     def open(self, host: str, port: int, *, backlog: int) -> int:
         """Bind the addresses of the host, and return their common port. Raises `OSError`."""
-        infos = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-        if self._tls is not None:  # A secure port has one address, of IPv4 if possible.
+        name = None if host == ALL_INTERFACES else host
+        infos = socket.getaddrinfo(name, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+        if name and self._tls is not None:  # A secure port has one address, of IPv4 if possible.
             infos = [next((info for info in infos if info[0] == socket.AF_INET), infos[0])]
         addresses = list(dict.fromkeys((info[0], info[4]) for info in infos))
         for count, (family, address) in enumerate(addresses, 1):

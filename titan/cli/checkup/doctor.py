@@ -52,7 +52,7 @@ def _look(folders: tuple[Path, ...], engine: str) -> list[Finding]:
     from titan.cli.checkup import masters as cluster
     from titan.cli.checkup.findings import OK, Finding
     from titan.cli.checkup.processes import MASTER, WORKER, Process, members, running
-    from titan.sdk.transport.discovery import first_masters
+    from titan.sdk.transport.discovery import chosen_masters, first_masters
 
     processes = list(running())
     if folders:
@@ -63,7 +63,8 @@ def _look(folders: tuple[Path, ...], engine: str) -> list[Finding]:
             for folder in folders
         ]
     addresses = ask.given_masters() or first_masters(None)
-    if not ask.given_masters() and (started := [one for one in processes if one.masters]):
+    is_chosen = ask.given_masters() or (chosen_masters() and not folders)
+    if not is_chosen and (started := [one for one in processes if one.masters]):
         first = (members(started, addresses) or started)[0]
         own = started if folders else members(started, (*first.masters, *first.peers))
         addresses = tuple(address for one in own for address in one.masters)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import os
 import pwd
@@ -13,7 +14,9 @@ from typing import Final, NamedTuple
 import psutil
 
 from titan.common.system_calls import HAS_PROC
-from titan.config import DEFAULT_LISTEN
+from titan.config import DEFAULT_LISTEN, split_addresses
+from titan.errors import UserError
+from titan.files.data_folders import MARK
 
 MASTER: Final = "master"
 WORKER: Final = "worker"
@@ -45,8 +48,9 @@ def running() -> Iterator[Process]:
             continue
         words = process.info["cmdline"] or []
         kind = _kind(words)
-        data = _value(words, "--data")
-        if not kind or not data or _is_contained(process.pid):
+        if not kind or _is_contained(process.pid):
+            continue
+        if not (data := _value(words, "--data") or _locked_folder(process)):
             continue
         try:
             folder = Path(process.cwd()) / data
@@ -55,7 +59,7 @@ def running() -> Iterator[Process]:
         own = (
             _value(words, "--masters") or _told(process)
             if kind == WORKER
-            else _value(words, "--listen")
+            else _value(words, "--listen") or _address_in(folder)
         )
         peers = _split(f"{_value(words, '--peers')},{_value(words, '--join')}")
         engine = _engine(process, _value(words, "--container-engine"))
@@ -105,7 +109,26 @@ def _endpoints(addresses: Iterable[str]) -> set[tuple[str, str]]:
 
 
 def _split(addresses: str) -> tuple[str, ...]:
-    return tuple(addresses.replace(",", " ").split())
+    try:
+        return split_addresses(addresses)
+    except UserError:  # such as a variable in a unit file
+        return tuple(addresses.replace(",", " ").split())
+
+
+def _locked_folder(process: psutil.Process) -> str:
+    """Return the default data directory that a process uses, by the files that it has open."""
+    with contextlib.suppress(psutil.Error):
+        folders = (folder for one in process.open_files() for folder in Path(one.path).parents)
+        return next((str(folder) for folder in folders if (folder / MARK).exists()), "")
+    return ""
+
+
+def _address_in(data: Path) -> str:
+    from titan.cli.servers.own_master import identity_in
+
+    with contextlib.suppress(OSError, ValueError):
+        return found.address if (found := identity_in(data)) else ""
+    return ""
 
 
 def _job_uid(process: psutil.Process, words: Sequence[str]) -> int | None:

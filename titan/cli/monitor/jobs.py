@@ -39,6 +39,7 @@ from titan.cli.targets import (
     target_named,
 )
 from titan.common.concurrently import together
+from titan.config import as_typed
 from titan.errors import NotLeader, Unavailable, UserError
 from titan.ids import JobId, RunId
 from titan.sdk.names import Pick, Target, active_runs_named
@@ -166,10 +167,12 @@ async def _read_overview(client: ReadingClient) -> list[Any]:
 
 def _overview() -> None:
     attention, cluster, latest, workers, services, lacks = ask.look(_read_overview)
+    in_use = sorted(master.address for master in cluster.masters)
     asleep = sorted({one.service for one in services if one.health == "sleeping"})
     online = sum(worker.state != "lost" and not worker.disconnected_ms for worker in workers)
     if output.wants_json():
         summary = {"leader": cluster.leader, "masters": len(cluster.masters), "workers": online}
+        summary["cluster"] = ",".join(in_use)
         runs = [as_printed(run) for run in latest]
         output.print_json({**summary, "runs": runs, "attention": attention, "sleeping": asleep})
         return
@@ -179,7 +182,8 @@ def _overview() -> None:
         worker.slots for worker in workers if worker.state != "lost" and not worker.disconnected_ms
     )
     output.say(
-        f"{up} of {output.counted(len(cluster.masters), 'master')} up, leader {cluster.leader or 'unknown'}"
+        f"cluster {as_typed(in_use)}: {up} of {output.counted(len(cluster.masters), 'master')} up, "
+        f"leader {cluster.leader or 'unknown'}"
     )
     explained = {item.subject for item in attention.items}
     for master in cluster.masters:

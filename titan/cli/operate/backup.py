@@ -19,7 +19,7 @@ from titan.cli.operate import destinations, recovery_key, takeover
 from titan.cli.operate.scheduled_backups import volumes_lacking
 from titan.cli.options import client_options, json_option
 from titan.common.atomic_files import replacing
-from titan.config import DEFAULT_LISTEN, split_address
+from titan.config import DEFAULT_LISTEN, with_port
 from titan.errors import Conflict, ConnectionLost, NotFound, Unavailable, UserError
 from titan.files import text_files
 from titan.limits import BACKUP_LOSSES_NAMED_MAX, MIB
@@ -185,7 +185,7 @@ def restore(
     from titan.master.membership.runtime import wall_clock_ms
     from titan.master.peers import original
 
-    split_address(listen)
+    listen = with_port(listen)
     key = text_files.decode(key_file.read(), name="the recovery key") if key_file else None
     keys = KeySources(key, keyrings, allow_missing_keys)
 

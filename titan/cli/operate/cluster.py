@@ -24,7 +24,7 @@ from titan.cli.groups import Group
 from titan.cli.operate import backup, ca, recovery_key, scheduled_backups, sign_in, storage, upgrade
 from titan.cli.operate.overview import Seen, look, outage
 from titan.cli.options import check_whole_cluster, client_options, json_option
-from titan.config import split_address
+from titan.config import with_port
 from titan.errors import StillVerifying, Unavailable, UserError
 from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import BLOB_LEASE_MS_MIN
@@ -172,7 +172,7 @@ def add(*, address: str) -> None:
     Start it with --join first. It counts toward the quorum once it keeps up. Add one master
     at a time.
     """
-    split_address(address)
+    address = with_port(address)
     tell(AddMaster(address=address, who=caller.who("cli")))
     output.say(f"{address} was added and is catching up")
 
@@ -191,7 +191,7 @@ def remove(*, address: str) -> None:
       titan cluster remove 10.0.0.3:9090
       titan master --listen 10.0.0.3:9090 --data NEW --join 10.0.0.1:9090
     """
-    split_address(address)
+    address = with_port(address)
     while True:
         try:
             tell(RemoveMaster(address=address, who=caller.who("cli")))
@@ -209,7 +209,7 @@ def transfer(*, address: str) -> None:
 
     ADDRESS defaults to the most up-to-date master. Requests do not fail during the transfer.
     """
-    answer = tell(TransferLeadership(address=address, who=caller.who("cli")))
+    answer = tell(TransferLeadership(address=address and with_port(address), who=caller.who("cli")))
     assert isinstance(answer, LeaderNamed)
     output.say(f"{answer.address} is the leader")
 

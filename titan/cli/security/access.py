@@ -489,6 +489,8 @@ def list_tokens() -> None:
 @_in_option("Limit a program or worker to this namespace; may be repeated.")
 @click.option("--require-isolation", is_flag=True,
               help="The worker accepts only sandboxed and container jobs.")  # fmt: skip
+@click.option("--offline", is_flag=True,
+              help="Make a master token for `titan node --peers`, before its cluster exists.")  # fmt: skip
 @client_options(namespace=False, json=True)
 def create(
     *,
@@ -498,6 +500,7 @@ def create(
     role: str | None,
     name: str,
     require_isolation: bool,
+    offline: bool,
     may: tuple[str, ...],
     namespaces: tuple[str, ...],
 ) -> None:
@@ -511,6 +514,15 @@ def create(
       titan tokens create worker --uses 10
       titan tokens create ci --may 'submit:etl-*' --ttl 30d
     """
+    if offline:
+        from titan.security.tokens import JOIN, OFFLINE, Token
+
+        limits = (uses is not None, valid_s, role, name, require_isolation, may, namespaces)
+        if what != "master" or any(limits):
+            raise UserError("--offline makes only a master token, and takes no other option")
+        made = str(Token.draw(JOIN, role=what, authority=OFFLINE))
+        output.report(made, token=made)
+        return
     ttl_s = valid_s or (1 if what in JOINERS else 90) * _DAY_S
 
     async def work(client: AsyncClient) -> str:

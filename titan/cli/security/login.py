@@ -13,11 +13,11 @@ import click
 
 from titan.cli import ask, output
 from titan.cli.options import client_options, json_option, own_files_options
-from titan.config import split_addresses
+from titan.config import as_typed, split_addresses
 from titan.errors import UserError
 from titan.files import text_files
 from titan.ids import DEFAULT_NAMESPACE
-from titan.sdk.transport.discovery import first_masters
+from titan.sdk.transport.discovery import chosen_masters, first_masters, select, selected_masters
 
 if TYPE_CHECKING:
     from titan.security.credentials import Credentials
@@ -59,19 +59,21 @@ def login(
 ) -> None:
     """Log in to a cluster that requires authentication.
 
-    Saves credentials on this machine for later commands.
+    Saves credentials on this machine. Later commands and programs use this cluster, unless
+    --masters or TITAN_MASTERS names another.
 
     \b
     Examples:
-      titan login 10.0.0.1:9090 --sso
-      titan login 10.0.0.1:9090 --username ann --password
-      titan login 10.0.0.1:9090 --token titan-join-user-…
+      titan login 10.0.0.1 --sso
+      titan login 10.0.0.1 --username ann --password
+      titan login 10.0.0.1 --token titan-join-user-…
     """
     from titan.security import own_files
 
     addresses = split_addresses(masters)
     if files := own_files.given(tls_cert, tls_key, tls_ca):
         _by_files(addresses, files)
+        select(addresses)
         output.say(f"using certificate {files.certificate} for {', '.join(addresses)}")
         return
     if wants_password or password_file:
@@ -85,10 +87,13 @@ def login(
     else:
         given = token or click.prompt("Token", hide_input=True)
         called = asyncio.run(_by_token(addresses, given, name=name))
+    select(addresses)
+    if not set(chosen := chosen_masters()) & set(addresses):
+        output.say(f"warning: this shell's variables still choose {as_typed(chosen)}", err=True)
     if output.wants_json():
         output.print_json({"name": called, "masters": addresses})
         return
-    output.say(f"signed in as {called}; TITAN_MASTERS={','.join(addresses)} titan status")
+    output.say(f"signed in as {called}; your cluster is now {as_typed(addresses)}")
 
 
 def _by_files(addresses: tuple[str, ...], files: OwnFiles) -> None:
@@ -193,7 +198,7 @@ async def _by_provider(addresses: tuple[str, ...], root: bytes, folder: Path) ->
 def logout(*, masters: str) -> None:
     """Delete your saved credentials for a cluster.
 
-    Identify the cluster by the address of any master.
+    Identify the cluster by the address of any master. The default is the one in use.
 
     \b
     Examples:
@@ -201,9 +206,15 @@ def logout(*, masters: str) -> None:
     """
     addresses = first_masters(masters or None)
     known = asyncio.run(_kept_for(addresses))
-    if known is None:
+    selected = selected_masters()
+    of_selected = asyncio.run(_kept_for(selected))
+    is_same = known and of_selected and known.folder == of_selected.folder
+    if is_same or set(addresses) & set(selected):
+        select(())
+    elif known is None:
         raise UserError(f"you are not signed in to {', '.join(addresses)}")
-    shutil.rmtree(known.folder)
+    if known is not None:
+        shutil.rmtree(known.folder)
     output.say("signed out")
 
 

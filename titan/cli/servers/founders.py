@@ -5,44 +5,32 @@ from __future__ import annotations
 import fcntl
 import os
 import socket
-from collections.abc import Sequence
+import time
+from collections.abc import Callable, Sequence
 from itertools import count, islice
 from pathlib import Path
 from typing import Final
 
-from titan.config import DEFAULT_HTTP, DEFAULT_LISTEN, is_loopback, join_address, split_address
+from titan.config import DEFAULT_LISTEN, HTTP_PORT, as_typed, is_loopback, split_address
 from titan.errors import UserError
+from titan.files.lasting_folders import user_data_folder
 
-_PORT: Final = split_address(DEFAULT_LISTEN)[1]
-
-
-def read_peers(text: str) -> tuple[str, ...]:
-    """Return the addresses in a list, each with a port. Raises `UserError`."""
-    parts = text.replace(",", " ").replace(";", " ").split()
-    found = (join_address(*split_address(one, default_port=_PORT)) for one in parts)
-    return tuple(dict.fromkeys(found))
+_RESOLVE_S: Final = 1.0
 
 
 def data_of(address: str) -> Path:
     """Return the default data directory of the founder with this address."""
-    root = Path(os.environ.get("XDG_DATA_HOME") or Path.home() / ".local/share")
-    return root / "titan-nodes" / "-".join(map(str, split_address(address)))
+    return user_data_folder() / "titan-nodes" / "-".join(map(str, split_address(address)))
 
 
-def own_address(peers: Sequence[str], *, has_data: bool, has_bind: bool) -> str:
+def own_address(peers: Sequence[str], *, has_data: bool, say: Callable[[str], None]) -> str:
     """Return the address among the peers that this process is to take. Raises `UserError`.
 
     Of several on this machine, it is the first that no other master has taken. A data directory
     belongs to one address, so that choice is only made together with the default directory.
     """
-    own = _on_this_machine(peers)
-    if not own:
-        raise UserError(
-            "none of --peers is an address of this machine", hint="name this one with --listen"
-        )
+    own = _once_resolved(peers, say=say)
     if len(own) == 1:
-        if len(peers) > 1 and not has_bind:
-            _check_reachable(own[0])
         return own[0]
     if not has_data:
         if taken := next(filter(_take, own), ""):
@@ -55,24 +43,41 @@ def own_address(peers: Sequence[str], *, has_data: bool, has_bind: bool) -> str:
     )
 
 
-def http_of(address: str, *, peers: Sequence[str]) -> str:
-    """Return a founder's default HTTP address, which differs from those of the others on its machine."""
-    host, first = split_address(DEFAULT_HTTP)
+def http_port_of(address: str, *, peers: Sequence[str]) -> int:
+    """Return a founder's default HTTP port, which differs from those of the others on its machine."""
     used = {split_address(one)[1] for one in peers}
-    free = (port for port in count(first) if port not in used)
-    return join_address(host, next(islice(free, _on_this_machine(peers).index(address), None)))
+    free = (port for port in count(HTTP_PORT) if port not in used)
+    return next(islice(free, len(_on_this_machine(peers[: peers.index(address)])), None))
+
+
+def _once_resolved(peers: Sequence[str], *, say: Callable[[str], None]) -> list[str]:
+    """Return the peers on this machine. A name that does not resolve yet may become one."""
+    for tries in count():
+        found = {one: _own_ips(split_address(one)[0]) for one in peers}
+        if own := [one for one, ips in found.items() if ips]:
+            break
+        problem, hint = (
+            "none of --peers is an address of this machine",
+            "name this one with --listen",
+        )
+        if not (unknown := [one for one, ips in found.items() if ips is None]):
+            raise UserError(problem, hint=hint)
+        if not tries:
+            say(f"waiting: {problem}, and {as_typed(unknown)} cannot be resolved\nhint: {hint}")
+        time.sleep(_RESOLVE_S)
+    return own
 
 
 def _on_this_machine(peers: Sequence[str]) -> list[str]:
     return [one for one in peers if _own_ips(split_address(one)[0])]
 
 
-def _own_ips(host: str) -> list[str]:
-    """Return the IP addresses of the host that this machine can listen on."""
+def _own_ips(host: str) -> list[str] | None:
+    """Return the IP addresses of the host that this machine can listen on, or None if it has no address."""
     try:
         candidates = socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM)
     except (OSError, UnicodeError):  # Another machine's name may not exist yet.
-        return []
+        return None
     found = []
     for family, kind, _, _, address in candidates:
         try:
@@ -84,10 +89,10 @@ def _own_ips(host: str) -> list[str]:
     return found
 
 
-def _check_reachable(address: str) -> None:
-    """Debian's /etc/hosts gives a machine's own name a loopback address."""
+def check_reachable(address: str) -> None:
+    """Raise `UserError` for a name that is loopback here, as with Debian's /etc/hosts."""
     host = split_address(address)[0]
-    if not is_loopback(host) and all(map(is_loopback, ips := _own_ips(host))):
+    if not is_loopback(host) and (ips := _own_ips(host)) and all(map(is_loopback, ips)):
         raise UserError(
             f"{host} is {ips[0]} on this machine, where the other masters cannot connect",
             hint="add --bind 0.0.0.0, or list IP addresses in --peers",

@@ -2,35 +2,32 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import pwd
 import re
 import shutil
-import subprocess
 import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 from click.core import ParameterSource
 
-from titan.cli import ask, output
+from titan.cli import output
 from titan.cli.flags import flags_of
-from titan.cli.servers import founders, layout, service_users
-from titan.cli.servers.node import node
+from titan.cli.servers import layout, service_users
+from titan.cli.servers.installed_master import config_of, finish
+from titan.cli.servers.node import node, worker_options
 from titan.cli.servers.service_users import JOB_USER, MASTER_USER, WORKER_USER
+from titan.cli.servers.systemd_control import Place, place_of, systemctl
 from titan.cli.servers.systemd_units import NODE, WORKER, Service, keeps_jobs, unit
 from titan.common.atomic_files import replace_file
-from titan.common.polling import Poll
-from titan.config import DEFAULT_LISTEN
-from titan.errors import TitanError, UserError
-from titan.files.data_folders import CREDENTIALS
-from titan.security.install_line import first_lines
+from titan.errors import UserError
+from titan.files.data_folders import NODE_WORKER
 
 if TYPE_CHECKING:
-    from titan.sdk.async_client import AsyncClient
+    pass
 
 _TOKEN: Final = "TITAN_TOKEN"  # noqa: S105 - what the variable is called
 _OPTIONS: Final = "TITAN_OPTIONS"
@@ -38,15 +35,6 @@ _VALUE: Final = r"""(?:"(?:[^"\\]|\\[\s\S])*"|'[^']*'|[^\n\\]|\\[\s\S])*"""  # m
 _BOOTED: Final = Path("/run/systemd/system")  # as sd_booted(3) has it
 _SEPARATE: Final = {NODE: (MASTER_USER, ""), WORKER: (WORKER_USER, JOB_USER)}  # service, jobs
 _PASS_ON: Final = {"ignore_unknown_options": True, "allow_interspersed_args": False}
-
-
-class Place(NamedTuple):
-    """Where the files of a service lie, and how its systemd is asked."""
-
-    units: Path
-    settings: Path
-    data: Path
-    systemctl: tuple[str, ...]
 
 
 class _Kind(click.Choice[str]):
@@ -91,17 +79,19 @@ def install(
 ) -> None:
     """Install a master or worker as a systemd service.
 
-    Accepts the options of `titan master` or `titan worker`, and starts the service.
+    Accepts the options of `titan node`, `titan master` or `titan worker`, and starts the service.
+    A node that runs jobs gets a second service for its worker.
 
     \b
     Examples:
+      sudo titan install node --peers a,b,c
       sudo titan install master --listen 10.0.0.1:9090 --http 10.0.0.1:9080
       sudo titan install worker --masters 10.0.0.1:9090 --token titan-join-worker-…
       titan install --user worker --masters 10.0.0.1:9090
     """
-    kind = NODE if kind == "master" else kind
+    wants_jobs, kind = kind == NODE, NODE if kind == "master" else kind
     name = service or f"titan-{kind}"
-    place = _place(name, is_own=is_own)
+    place = place_of(name, is_own=is_own)
     has_data = any(each.partition("=")[0] == "--data" for each in options)
     if not has_data:
         options = (*options, "--data", str(place.data))
@@ -117,6 +107,8 @@ def install(
     if not (is_own or runs_as):
         so_far = _users_so_far(running if shares_user else earlier, data)
         user, job_user = (None if separate_users else so_far) or _SEPARATE[kind]
+    is_node = kind == NODE and config_of(words, token=token).is_node
+    words += ["--alone"] * is_node
     words += _user_options(kind, words, job_user=job_user, runs_as=runs_as, token=token)
     text = unit(
         Service(
@@ -127,8 +119,11 @@ def install(
             stop_s=leaving_s,
         )
     )
+    is_new = not (os.access(data, os.R_OK) and any(data.iterdir()))
+    has_jobs = is_node and wants_jobs and (is_new or os.access(data / NODE_WORKER, os.F_OK))
     if show:
         output.say(text.rstrip())
+        _install_own_worker(words, has_jobs=has_jobs)
         return
     _check_machine(runs_as, is_own=is_own)
     settings = _settings(place.settings, token=token, has_data=has_data)
@@ -136,31 +131,52 @@ def install(
         service_users.create(needed)
     if separate_users and data.exists():
         if running:
-            _ask(place, "stop", name)
+            systemctl(place, "stop", name)
         if shares_user and data.is_symlink():
             _move_shared_data(to=data)
         service_users.give(data, user=user)
     elif running and not no_start and not keeps_jobs(running, text):
-        _ask(place, "stop", name)
+        systemctl(place, "stop", name)
     _write(file, text, mode=0o644)
     drop_in.unlink(missing_ok=True)
     _write(place.settings, settings, mode=0o600)
-    is_new = not (data.exists() and any(data.iterdir()))
     _make_folder(data, user=user)
-    _ask(place, "daemon-reload")
-    if no_start:
+    _start(place, name, is_wanted=not no_start)
+    _install_own_worker(words, has_jobs=has_jobs)
+    if kind == NODE:
+        config = config_of(words, token=token)
+        finish(config, place=place, name=name, is_new=is_new, is_started=not no_start)
+
+
+def _start(place: Place, name: str, *, is_wanted: bool) -> None:
+    systemctl(place, "daemon-reload")
+    if not is_wanted:
         output.say(
             f"{name} is installed; start it: {' '.join(place.systemctl)} enable --now {name}"
         )
         return
-    _ask(place, "enable", name)
-    _ask(place, "restart", name)  # also where it has run with other options
-    follow = "journalctl --user -u" if is_own else "journalctl -u"
+    systemctl(place, "enable", name)
+    systemctl(place, "restart", name)  # also where it has run with other options
+    follow = "journalctl --user -u" if place.is_own else "journalctl -u"
     output.say(f"{name} is running and enabled at boot; view its log: {follow} {name}")
-    # Only on a terminal: the output of a script may be kept where others read it.
-    if is_new and kind == NODE and not token and sys.stderr.isatty():
-        listen = words[words.index("--listen") + 1] if "--listen" in words else ""
-        _show_install_lines(listen, credentials=data / CREDENTIALS)
+
+
+def _install_own_worker(words: Sequence[str], *, has_jobs: bool) -> None:
+    """Install a node's worker in the way of its master, unless the machine has another of that name."""
+    if not has_jobs or "--no-jobs" in words:
+        return
+    context, given = click.get_current_context(), node.make_context(NODE, list(words)).params
+    service = context.params["service"] and f"{context.params['service']}-worker"
+    name = service or f"titan-{WORKER}"
+    earlier = _first_text(place_of(name, is_own=context.params["is_own"]).units / f"{name}.service")
+    if earlier and "--beside" not in earlier:
+        output.say(f"{name} stays as it is")
+        return
+    options = ["--beside", str(given["data"]), "--masters", given["peers"]]
+    options += worker_options(slots=given["slots"], run_as=given["run_as"])
+    os.environ.pop(_TOKEN, None)  # the master's
+    own = {"kind": WORKER, "service": service, "options": tuple(options)}
+    context.invoke(install, **context.params | own)
 
 
 def _user_options(
@@ -175,48 +191,10 @@ def _user_options(
 
 def _admitting_installer(words: Sequence[str], *, token: str) -> list[str]:
     """A local master's owner is the service's user, so it must also admit the person who ran sudo."""
-    from titan.master.process.config import MasterConfig
-
     person = os.environ.get("SUDO_UID", "0")
     if person == "0" or os.geteuid() != 0:
         return []
-    given = node.make_context("master", list(words)).params
-    config = MasterConfig(
-        data_dir=given["data"], listen=given["listen"] or DEFAULT_LISTEN, http=given["http"] or "",
-        bind=given["bind"], peers=founders.read_peers(given["peers"]), token=token,
-        tls=given["tls"] or bool(given["tls_cert"]), insecure=given["insecure"],
-        join_secret=given["join_secret"],
-    )  # fmt: skip
-    return ["--allow-user", person] if config.is_local else []
-
-
-def _show_install_lines(listen: str, *, credentials: Path) -> None:
-    """For a secure cluster that was just founded, with new tokens like those in the master's log."""
-
-    async def lines(client: AsyncClient) -> tuple[str, ...]:
-        if not (url := await ask.installer_url(client)):
-            return ()
-        tokens = {
-            role: await client.create_join_token(role, uses=int(role == "admin"))
-            for role in ("master", "worker", "admin")
-        }
-        return (*first_lines(url, **tokens), "These lines are valid for one day.")
-
-    async def once_founded() -> None:
-        poll = Poll(0.5, timeout_s=ask.DEADLINE_S)
-        while True:
-            try:
-                for line in await ask.with_client(lines, masters=(listen,)):
-                    output.confirm(line)
-                return
-            except TitanError as error:
-                if not await poll.again():
-                    output.confirm(f"the log has the lines that add machines ({error})")
-                    return
-
-    if listen and credentials.is_dir():
-        os.environ["TITAN_CREDENTIALS"] = str(credentials)
-        asyncio.run(once_founded())
+    return ["--allow-user", person] if config_of(words, token=token).is_local else []
 
 
 def _move_shared_data(*, to: Path) -> None:
@@ -283,17 +261,6 @@ def _users_so_far(text: str, data: Path) -> tuple[str, str] | None:
     if os.access(data, os.R_OK) and any(data.iterdir()):  # started by hand so far
         return data.owner(), ""
     return None
-
-
-def _place(name: str, *, is_own: bool) -> Place:
-    if not is_own:
-        return Place(layout.UNITS, layout.settings_of(name), layout.data_of(name), ("systemctl",))
-    settings = Path(os.environ.get("XDG_CONFIG_HOME") or Path.home() / ".config")
-    data = Path(os.environ.get("XDG_DATA_HOME") or Path.home() / ".local/share")
-    return Place(
-        settings / "systemd/user", settings / "titan" / f"{name}.env", data / name,
-        ("systemctl", "--user"),
-    )  # fmt: skip
 
 
 def _checked(kind: str, typed: Sequence[str]) -> tuple[list[str], str, float]:
@@ -379,12 +346,3 @@ def _make_folder(folder: Path, *, user: str) -> None:
     folder.mkdir(parents=True, mode=0o700, exist_ok=True)
     if user:
         shutil.chown(folder, user)
-
-
-def _ask(place: Place, *words: str) -> None:
-    done = subprocess.run([*place.systemctl, *words], capture_output=True, text=True, check=False)
-    if done.returncode:
-        raise UserError(
-            f"{' '.join((*place.systemctl, *words))} failed: {done.stderr.strip()}",
-            hint=f"journalctl {'--user ' if len(place.systemctl) > 1 else ''}-u {words[-1]} -n 20",
-        )

@@ -1,10 +1,11 @@
-"""`titan node`, or `titan master`: one master in this process."""
+"""`titan node`, or `titan master`: one master in this process, and with `--peers` a worker beside it."""
 
 from __future__ import annotations
 
 import asyncio
 import copy
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
@@ -13,7 +14,21 @@ from titan.cli.log_output import LogOutput
 from titan.cli.options import duration_ms, lifeline_option, log_options, own_files_options
 from titan.cli.paths import EXISTING_FILE
 from titan.cli.servers import founders, process, systemd_notify
-from titan.config import DEFAULT_HTTP, DEFAULT_LISTEN, split_addresses
+from titan.config import (
+    DEFAULT_HTTP,
+    DEFAULT_LISTEN,
+    HTTP_PORT,
+    LOOPBACK,
+    join_address,
+    split_address,
+    split_addresses,
+    with_port,
+)
+from titan.errors import UserError
+from titan.limits import SLOTS_PER_WORKER_MAX
+
+if TYPE_CHECKING:
+    from titan.master.process.config import MasterConfig
 
 
 class _InMilliseconds(click.Option):
@@ -31,7 +46,7 @@ class _InMilliseconds(click.Option):
               f"[default: this machine's entry in --peers, or {DEFAULT_LISTEN}]")  # fmt: skip
 @click.option("--http", metavar="H:P",
               help="Listen address for the REST API, dashboard and Prometheus metrics; empty "
-              f"to disable.  [default: {DEFAULT_HTTP}]")  # fmt: skip
+              f"to disable.  [default: {DEFAULT_HTTP}; with secure --peers, this node's host]")  # fmt: skip
 @click.option("--bind", default="", metavar="HOST",
               help="Bind both ports to this address, such as 0.0.0.0. Others still connect to "
               "--listen and --http.")  # fmt: skip
@@ -42,8 +57,13 @@ class _InMilliseconds(click.Option):
               help="Address or network of a reverse proxy whose forwarding headers are "
               "trusted; may be repeated.")  # fmt: skip
 @click.option("--peers", default="", metavar="H:P,…",
-              help="Initial masters of a new cluster without TLS; use the same list on each. The "
-              "port defaults to 9090. Omit for a single master.")  # fmt: skip
+              help="The first machines of a new cluster; use the same list on each. Omit for a "
+              "single master.")  # fmt: skip
+@click.option("--no-jobs", is_flag=True, help="With secure --peers, start no worker.")
+@click.option("--slots", type=click.IntRange(1, SLOTS_PER_WORKER_MAX), default=None,
+              help="Number of concurrent jobs on this node.  [default: one per available CPU]")  # fmt: skip
+@click.option("--run-as", default="", metavar="USER",
+              help="Run this node's jobs as this Unix user, as for `titan worker`.")  # fmt: skip
 @click.option("--join", default="", metavar="H:P,…",
               help="Join a running cluster through these masters, instead of using --peers. A "
               "secure cluster also requires --token.")  # fmt: skip
@@ -84,6 +104,7 @@ class _InMilliseconds(click.Option):
               "10 to 20 times this long. Distant masters raise it to their round-trip time, up to "
               "100ms. Use the same value on every master, and raise it for large clusters.  "
               "[default: $TITAN_RTT_BUDGET_MS, or 15ms]")  # fmt: skip
+@click.option("--alone", is_flag=True, hidden=True)  # `titan install` starts the other programs
 @click.option("--temporary", is_flag=True, hidden=True)
 @log_options()
 @lifeline_option()
@@ -95,6 +116,9 @@ def node(
     public_url: str,
     trusted_proxies: tuple[str, ...],
     peers: str,
+    no_jobs: bool,
+    slots: int | None,
+    run_as: str,
     join: str,
     join_secret: str,
     data: Path | None,
@@ -110,6 +134,7 @@ def node(
     http_key: Path | None,
     hold_version: bool,
     rtt_budget_ms: int | None,
+    alone: bool,
     temporary: bool,
     log: LogOutput,
     die_with_parent: int,
@@ -119,31 +144,34 @@ def node(
     For high availability, run three or five masters: failover is automatic while a quorum is up.
     SIGTERM or Ctrl-C stops the master cleanly.
 
-    With --peers, run the same line for each master. Each takes a free entry that is on its machine.
-    Masters on several machines need --insecure; a secure cluster starts with one and uses --join.
+    With --peers, the first machine creates a secure cluster, and prints the line for the others.
+    Each also runs jobs, and logs in whoever started it. With --insecure or on loopback, --peers
+    starts only masters, without a token. Ports are optional.
 
     \b
     Examples:
+      titan node --peers a,b,c
+      titan node --peers a,b,c --token TOKEN
       titan node --peers 127.0.0.1:9090,127.0.0.1:9091,127.0.0.1:9092
-      titan node --peers 10.0.0.1,10.0.0.2,10.0.0.3 --insecure
       titan master --listen 10.0.0.1:9090 --data /var/lib/titan-node
       titan master --listen 10.0.0.2:9090 --data /var/lib/titan-node \\
           --join 10.0.0.1:9090 --token TOKEN
     """
+    from msgspec.structs import replace
+
     from titan.master.peers.identity import keep_joining
     from titan.master.process.config import MasterConfig
     from titan.security.own_files import given
 
-    members = founders.read_peers(peers)
+    members, is_found = split_addresses(peers), listen is None and bool(peers)
     if listen is None and members:
-        listen = founders.own_address(members, has_data=data is not None, has_bind=bool(bind))
-        http = founders.http_of(listen, peers=members) if http is None else http
-    listen = DEFAULT_LISTEN if listen is None else listen
+        listen = founders.own_address(members, has_data=data is not None, say=_say)
+    listen = DEFAULT_LISTEN if listen is None else with_port(listen)
     if data is None and not members:
         context = click.get_current_context()
         raise click.MissingParameter(ctx=context, param_hint="'--data'", param_type="option")
     config = MasterConfig(
-        listen=listen, http=DEFAULT_HTTP if http is None else http, peers=members,
+        listen=listen, http=with_port(http, port=HTTP_PORT) if http else "", peers=members,
         join=split_addresses(join), data_dir=data or founders.data_of(listen),
         insecure=insecure, token=token, tls=tls,
         is_supervised=bool(die_with_parent), own_files=given(tls_cert, tls_key, tls_ca),
@@ -153,25 +181,79 @@ def node(
         holds_version=hold_version, rtt_budget_ms=rtt_budget_ms or 0,
         is_temporary=temporary, allowed_users=allowed_users,
     )  # fmt: skip
+    if http is None:
+        config = replace(config, http=_default_http(config, is_found=is_found))
     config.check()
+    if is_found and len(members) > 1 and not (bind or config.is_node):
+        founders.check_reachable(listen)
+    options = worker_options(slots=slots, run_as=run_as)
+    has_jobs = config.is_node and not no_jobs and click.get_current_context().command is node
+    if options and not has_jobs:
+        raise UserError(
+            "--slots and --run-as are for a node that runs jobs, which needs secure --peers",
+            hint="give them to `titan worker`",
+        )
     keep_joining(config)  # now, because loading the rest of the master takes a while
     log.set_up()
     process.die_with_parent(die_with_parent)
 
     from titan.master.app import run_master
 
-    async def service(stop: asyncio.Event) -> None:
-        await run_master(config, stop=stop, ready=_say)
+    async def service(stop: process.Stop) -> None:
+        if config.is_node and not alone:
+            await _run_node(config, options=options if has_jobs else None, stop=stop)
+        else:
+            await run_master(config, stop=stop, ready=_say)
 
     process.serve(service)
 
 
+def worker_options(*, slots: int | None, run_as: str) -> list[str]:
+    """Return the options that a node passes on to its worker."""
+    return [*["--slots", str(slots)] * bool(slots), *["--run-as", run_as] * bool(run_as)]
+
+
+def _default_http(config: MasterConfig, *, is_found: bool) -> str:
+    """A secure node serves HTTP to other machines too. Other masters keep it on loopback."""
+    if config.listen not in config.peers or not (is_found or config.is_node):
+        return DEFAULT_HTTP
+    host = split_address(config.listen)[0] if config.is_node else LOOPBACK
+    return join_address(host, founders.http_port_of(config.listen, peers=config.peers))
+
+
+async def _run_node(config: MasterConfig, *, options: list[str] | None, stop: process.Stop) -> None:
+    """Run the master with its companions. `options` are the worker's, or None for no worker."""
+    from titan.cli.servers import companions, own_master
+    from titan.master.app import run_master
+
+    data, peers, has_drained = config.data_dir.absolute(), config.peers, asyncio.Event()
+
+    async def work() -> None:
+        """The worker leaves first, so that the ends of its jobs reach the masters."""
+        try:
+            if options is not None:
+                await companions.run_worker(data, peers=peers, options=options, stop=stop)
+            await stop.wait()
+        finally:
+            has_drained.set()
+
+    if own_master.identity_in(data) is None:
+        own_master.select_for_starter(peers)
+    async with companions.logging_in(data, peers=peers):
+        working = asyncio.create_task(work(), name="worker")
+        try:
+            await run_master(config, stop=has_drained, ready=_say)
+        finally:
+            stop.set()
+            await working
+
+
 master = copy.copy(node)  # Its own object, so that usage lines have the name that was typed.
 master.name = "master"
-master.help = "Start a master; the same as `titan node`.\n" + (node.help or "").partition("\n")[2]
+master.help = "Start a master; `titan node` without jobs.\n" + (node.help or "").partition("\n")[2]
 
 
 def _say(line: str) -> None:
-    """What people read; the first line is that it serves."""
+    """What people read. The first line says that it serves or waits, so systemd need not wait."""
     output.say(line)
     systemd_notify.tell(READY="1", STATUS=line.partition("\n")[0])

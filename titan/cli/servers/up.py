@@ -16,25 +16,18 @@ from typing import Final, Protocol
 import click
 
 from titan.cli import ask, output
-from titan.cli.local import (
-    HTTP_PORT,
-    MASTER_PORT,
-    LocalCluster,
-    Member,
-    chosen_ports,
-    free_ports,
-    is_free,
-)
+from titan.cli.local import LocalCluster, Member, chosen_ports, free_ports, is_free
 from titan.cli.options import json_option, log_format_option
 from titan.cli.paths import EXISTING_FILE
 from titan.cli.servers import background, process
 from titan.cli.units import Duration
 from titan.common.backoff import Backoff
 from titan.common.polling import Poll
-from titan.config import PORT_MAX, split_address
+from titan.config import HTTP_PORT, MASTER_PORT, PORT_MAX, as_typed, split_address
 from titan.errors import Fatal, Unavailable, UserError
 from titan.files import data_folders
 from titan.pipeline_file.env_files import read_env_file
+from titan.sdk.transport.discovery import selected_masters
 
 READY_TIMEOUT_S: Final = 120.0  # for a busy machine; a member that dies ends the wait at once
 LOADED_BYTES_PER_S_MIN: Final = 500_000  # of logs and snapshots, on a busy machine
@@ -289,6 +282,8 @@ def announce(cluster: LocalCluster, *, as_json: bool) -> None:
         output.say("  ".join((member.name, *places, *pid)))
     output.say(f"data and logs: {cluster.data}")
     output.say(f"ready: export TITAN_MASTERS={','.join(cluster.addresses)}")
+    if selected := selected_masters():
+        _warn(f"without that variable, your work goes to {as_typed(selected)}: see `titan logout`")
 
 
 def ending(member: Member) -> str:

@@ -33,7 +33,7 @@ from titan.cli.servers import process, publish_options, systemd_notify
 from titan.cli.units import Duration, Size
 from titan.config import DEFAULT_LISTEN, PORT_MAX
 from titan.errors import UserError
-from titan.files.lasting_folders import lasting_folder
+from titan.files.lasting_folders import lasting_folder, user_data_folder
 from titan.limits import (
     CHECKPOINT_PERIOD_S,
     ENVIRONMENTS_MAX,
@@ -51,6 +51,8 @@ if TYPE_CHECKING:
 
 
 Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
+
+_NICENESS_BESIDE_MASTER: Final = 10
 
 _ISOLATION: Final[tuple[Decorator, ...]] = (
     click.option("--namespace", "namespaces", multiple=True, metavar="NAME",
@@ -142,10 +144,10 @@ def restart_options() -> Decorator:
     return all_of(made)
 
 
-def _data_unless_check(ctx: click.Context, param: click.Parameter, value: Path | None) -> Path:
-    if value is None and not (ctx.params.get("check") or ctx.resilient_parsing):
-        raise click.MissingParameter(ctx=ctx, param=param)
-    return value or Path()
+def _data_or_default(ctx: click.Context, _param: click.Parameter, value: Path | None) -> Path:
+    if value is not None or ctx.params.get("check"):
+        return value or Path()
+    return Path("/var/lib" if os.geteuid() == 0 else user_data_folder(), "titan-worker")
 
 
 @click.command()
@@ -157,9 +159,10 @@ def _data_unless_check(ctx: click.Context, param: click.Parameter, value: Path |
 @click.option("--resource", "resources", multiple=True, metavar="NAME=N", callback=amounts,
               help="A resource to offer, such as cpus=8, memory=32GiB or gpus=1; "
               "overrides the detected amount. May be repeated.")  # fmt: skip
-@click.option("--data", metavar="DIR", callback=_data_unless_check,
+@click.option("--data", metavar="DIR", callback=_data_or_default,
               help="Data directory for the worker's ID, unsent results, logs and workspaces. "
-              "The --keep-… options limit its logs and caches.  [required without --check]",
+              "The --keep-… options limit its logs and caches.  [default: "
+              "~/.local/share/titan-worker; for root, /var/lib/titan-worker]",
               type=click.Path(file_okay=False, path_type=Path))  # fmt: skip
 @click.option("--env", "env", multiple=True, metavar="NAME",
               help="Pass this environment variable through to jobs; may be repeated.")  # fmt: skip
@@ -205,6 +208,7 @@ def _data_unless_check(ctx: click.Context, param: click.Parameter, value: Path |
               help="Read the join token from this file, or from standard input for -.")  # fmt: skip
 @own_files_options()
 @click.option("--temporary", is_flag=True, hidden=True)
+@click.option("--beside", hidden=True, type=click.Path(file_okay=False, path_type=Path))
 @click.option("--launch", default="", hidden=True)
 @click.option("--launched-in", hidden=True, type=click.Path(file_okay=False, path_type=Path))
 @log_options()
@@ -240,6 +244,7 @@ def worker(
     tls_key: Path | None,
     tls_ca: Path | None,
     temporary: bool,
+    beside: Path | None,
     launch: str,
     launched_in: Path | None,
     log: LogOutput,
@@ -272,6 +277,8 @@ def worker(
     process.die_with_parent(die_with_parent)
     if launched_in is not None:
         _tell_launcher(launched_in)
+    if beside is not None:
+        token = _join_beside(beside, data=data, masters=masters or ())
 
     from titan.exec.config import InsecureClusterError, WorkerConfig
     from titan.exec.host.allocation import find_allocation
@@ -325,6 +332,16 @@ def worker(
         _work(config, drain_s=drain_s)
     except InsecureClusterError:
         _work(with_job_user(config, is_insecure=True), drain_s=drain_s)
+
+
+def _join_beside(master_data: Path, *, data: Path, masters: tuple[str, ...]) -> str:
+    """Return the token of a node's worker. Its jobs inherit its priority, and so yield to the master."""
+    from titan.cli.servers.own_master import worker_token
+
+    systemd_notify.tell(READY="1", STATUS="waits for its master")
+    token = worker_token(master_data, worker_data=data, peers=masters)
+    os.nice(_NICENESS_BESIDE_MASTER)
+    return token
 
 
 def _pin_release(data: Path) -> None:

@@ -48,7 +48,7 @@ from titan.cli.text import Styled
 from titan.errors import InvalidSpec, TitanError, Unavailable, UserError
 from titan.ids import JobId
 from titan.sdk.names import resolve_run
-from titan.sdk.transport.discovery import first_masters
+from titan.sdk.transport.discovery import chosen_masters, first_masters
 from titan.spec.model import Scalar
 
 if TYPE_CHECKING:
@@ -753,5 +753,7 @@ def run_saved(ctx: click.Context, name: str, *, unsupported: str, detach: bool) 
 def _has_default_cluster() -> bool:
     from titan.sdk.futures.temporary_cluster import is_another_users
 
+    if chosen_masters():
+        return True
     addresses = first_masters(None)
     return asyncio.run(ask.anyone_listens(addresses)) and not is_another_users(addresses[0])

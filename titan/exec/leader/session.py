@@ -56,6 +56,7 @@ log = logging.getLogger(__name__)
 
 _DIAL_TIMEOUT_S: Final = 2.0
 _REGISTER_TIMEOUT_S: Final = 3.0  # a leader without a quorum never answers
+_BY_DEFAULT_ROUTE: Final = "192.0.2.1:9"  # reserved for documentation; nothing is sent there
 _RELAYED_TIMEOUT_S: Final = 60.0  # a follower that relays decides how long its leader may take
 _BACKOFF_S: Final = Backoff(0.02, cap=1.0)
 _PATIENCE_STEP_S: Final = 2.0  # added to both timeouts each time that a master was too slow
@@ -107,6 +108,7 @@ class LeaderSession:
         self._tls = config.tls
         self._is_root_by_default = config.is_root_by_default
         self._is_host_given = bool(config.advertise)
+        self.found_host = ""
         self._hello = hello
         self._known = known
         self._masters = list(known.read() if known else config.masters)
@@ -241,8 +243,8 @@ class LeaderSession:
                 await self.job_access.renew(address)
             registration = self._owner.registration()
             if not self._is_host_given:
-                found_host = await _own_host(link.connection)
-                registration = msgspec.structs.replace(registration, found_host=found_host)
+                self.found_host = await _own_host(link.connection, masters=tuple(self._masters))
+                registration = msgspec.structs.replace(registration, found_host=self.found_host)
             welcome = link.connection.welcome
             is_relayed = welcome.leader not in ("", address, welcome.address)
             timeout_s = _RELAYED_TIMEOUT_S if is_relayed else _REGISTER_TIMEOUT_S + patience_s
@@ -377,11 +379,15 @@ def _tell(address: str, error: TitanError, *, is_known: bool) -> None:
         log.info("no session with %s: %s", address, error)
 
 
-async def _own_host(connection: Connection) -> str:
-    """The address from which this machine reaches the master; "" if that is only ever loopback."""
-    host = connection.local_host
-    if is_loopback(host):  # a master on this machine, which others may know by another address
-        host = await asyncio.to_thread(_source_toward, connection.welcome.address)
+async def _own_host(connection: Connection, *, masters: tuple[str, ...]) -> str:
+    """The address from which this machine reaches the masters; "" if that is only ever loopback."""
+    host, own = connection.local_host, connection.welcome.address
+    # Others know a master on this machine by another address, even if its name is loopback here.
+    if is_loopback(host) and own and not is_loopback(split_address(own)[0]):
+        for address in (own, *masters, _BY_DEFAULT_ROUTE):
+            host = await asyncio.to_thread(_source_toward, address)
+            if host and not is_loopback(host):
+                break
     return "" if is_loopback(host) or "%" in host else host
 
 

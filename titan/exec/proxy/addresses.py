@@ -126,8 +126,8 @@ class StableAddresses:
             bridge = await self._engine.bridge()
             return bridge and Listener(id=name, host=bridge.gateway, subnet=bridge.subnet)
         if not self._host:
-            link = self._leader.connection
-            candidates = (self._config.advertise, "" if link is None else link.local_host)
+            link, found = self._leader.connection, self._leader.found_host
+            candidates = (self._config.advertise, "" if link is None else link.local_host, found)
             self._host = await asyncio.to_thread(reachable_host, *candidates)
         return Listener(id=name, host=self._host)
 

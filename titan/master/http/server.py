@@ -14,7 +14,7 @@ from urllib.parse import quote
 import msgspec
 from aiohttp import web
 
-from titan.config import join_address, split_address
+from titan.config import ALL_INTERFACES, join_address, split_address
 from titan.master.access.admission import Priority
 from titan.master.access.identities import namespace_asked
 from titan.master.access.local_users import LocalUsers
@@ -115,7 +115,8 @@ class Http:
         loop = asyncio.get_running_loop()
         if bound is not None:
             return await loop.create_server(accept, sock=bound, ssl=self._tls)
-        return await loop.create_server(accept, self._bind or host, port, ssl=self._tls)
+        name = None if self._bind == ALL_INTERFACES else self._bind or host
+        return await loop.create_server(accept, name, port, ssl=self._tls)
 
     async def run(self) -> None:
         """Keep knowing where the other masters serve pages: theirs may come here when they die."""

@@ -101,7 +101,10 @@ class Members:
             return await self._peers.greet(address)
         except (ConnectionLost, TimedOut) as error:
             if asks_itself:
-                raise Unavailable(f"{address} cannot be reached from {self._address}") from None
+                raise Unavailable(
+                    f"{address} cannot be reached from {self._address}: {error}",
+                    hint="open that port, and check that the name resolves there",
+                ) from None
             raise Conflict(
                 f"cannot reach a master at {address}: {error}",
                 reason="nobody_there",

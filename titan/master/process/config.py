@@ -2,13 +2,20 @@
 
 from __future__ import annotations
 
-import ipaddress
 import re
 from pathlib import Path
 
 import msgspec
 
-from titan.config import DEFAULT_HTTP, DEFAULT_LISTEN, is_loopback, join_address, split_address
+from titan.config import (
+    ALL_INTERFACES,
+    DEFAULT_HTTP,
+    DEFAULT_LISTEN,
+    is_ip,
+    is_loopback,
+    join_address,
+    split_address,
+)
 from titan.errors import UserError
 from titan.files.data_folders import CREDENTIALS
 from titan.master.process.public_url import PublicUrl
@@ -34,6 +41,7 @@ class MasterConfig(msgspec.Struct, frozen=True, kw_only=True):
     allowed_users: tuple[str, ...] = ()  # Unix users that a local cluster admits beside its owner
     tls: bool = False  # a secure cluster on loopback, too
     token: str = ""  # by which this master joins a secure cluster
+    offline_token: str = ""  # made beforehand; the cluster that this master creates accepts it
     own_files: OwnFiles | None = None  # certificates of one's own company for everything
     pages_files: tuple[Path, ...] = ()  # certificate and key for the pages alone
     rtt_budget_ms: int = 0  # 0: the default of titan.consensus
@@ -47,15 +55,32 @@ class MasterConfig(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def founders(self) -> tuple[str, ...]:
         """Return the founding members, or none if this master joins an existing cluster."""
-        return () if self.join else self.peers or (self.listen,)
+        if self.join:
+            return ()
+        return self.peers if self.peers and not self.is_node else (self.listen,)
+
+    @property
+    def is_node(self) -> bool:
+        """Return whether `peers` form a secure cluster: see `titan/master/membership/forming.py`."""
+        has_other_way = self.insecure or self.own_files or self.join_secret
+        return bool(self.peers) and not has_other_way and self.uses_tls
 
     @property
     def others(self) -> tuple[str, ...]:
         return tuple(peer for peer in self.peers if peer != self.listen)
 
+    def bind_host(self, address: str) -> str:
+        """Return the host on which the socket for an advertised address listens.
+
+        Other machines may resolve a node's name differently, as with Debian's /etc/hosts.
+        """
+        host = split_address(address)[0]
+        is_name = not (is_ip(host) or is_loopback(host))
+        return self.bind or (ALL_INTERFACES if is_name and self.is_node else host)
+
     def bound(self, address: str) -> str:
-        """Return where the socket for an advertised address listens."""
-        return join_address(self.bind, split_address(address)[1]) if self.bind else address
+        """Return `bind_host` with the port."""
+        return join_address(self.bind_host(address), split_address(address)[1])
 
     @property
     def uses_tls(self) -> bool:
@@ -109,12 +134,6 @@ class MasterConfig(msgspec.Struct, frozen=True, kw_only=True):
         self._check_users()
         is_own = self.own_files is not None or self.is_lenient
         is_new = self.uses_tls and not is_own and not (self.data_dir / CREDENTIALS).is_dir()
-        if is_new and len(self.peers) > 1 and not self.join_secret:
-            raise UserError(
-                "a secure cluster starts with one master, and the others join it with a token",
-                hint="start this one without --peers; it prints the commands for the others. Or "
-                "use --insecure on a network where everyone is trusted to run programs",
-            )
         if is_new and self.join and not self.token:
             raise UserError(
                 "joining needs a token",
@@ -153,8 +172,4 @@ class MasterConfig(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def _is_host(text: str) -> bool:
-    try:
-        ipaddress.ip_address(text)
-    except ValueError:
-        return re.fullmatch(r"[A-Za-z0-9]([A-Za-z0-9._-]{0,252})", text) is not None
-    return True
+    return is_ip(text) or re.fullmatch(r"[A-Za-z0-9][A-Za-z0-9._-]{0,252}", text) is not None

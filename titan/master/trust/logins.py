@@ -52,8 +52,11 @@ class JoinerHandler(Refusing):
         """Serve a call."""
         match message:
             case GetRoots():
-                now_ms = self._now_ms()
-                return Roots(certificates=self._security.vouched_roots(), now_ms=now_ms)
+                return Roots(
+                    certificates=self._security.vouched_roots(),
+                    now_ms=self._now_ms(),
+                    proof=self._security.proof_for(message.token_id),
+                )
             case Enroll():
                 return self._routes.at_leader(message, self._security.enrolled)
             case BeginSignIn() | FinishSignIn():

@@ -23,7 +23,7 @@ from weakref import WeakKeyDictionary
 
 from titan.api.authorities import RecordCertificate, RotateAuthority
 from titan.api.base import ClientCommand, Command
-from titan.api.security import AddJoinToken, RecordLogin, TrustRoot, UseJoinToken
+from titan.api.security import AddJoinToken, RecordLogin, RevokeJoinToken, TrustRoot, UseJoinToken
 from titan.config import split_address
 from titan.errors import AccessDenied, ConnectionLost, TitanError, Unavailable, UserError
 from titan.files.data_folders import CREDENTIALS
@@ -51,7 +51,7 @@ from titan.security import certificates, launch_tokens
 from titan.security.certificates import Authority, Holder
 from titan.security.credentials import Credentials
 from titan.security.enrolling import LOOK_S, enroll_if_needed
-from titan.security.install_line import first_lines
+from titan.security.install_line import FOR_PEERS, first_lines, node_lines
 from titan.security.keyring import (
     AUTHORITY,
     Key,
@@ -72,7 +72,7 @@ from titan.security.permissions import (
     signature,
 )
 from titan.security.seals import Seals
-from titan.security.tokens import JOIN, Token, matches
+from titan.security.tokens import JOIN, Token, matches, proof_of
 from titan.wire.connection import Connection
 from titan.wire.distrust import distrust
 from titan.wire.messages import (
@@ -136,6 +136,7 @@ class Cluster:
     routes: LeaderForwarding
     leads: Callable[[], bool]  # whether this master does
     keys: KeyExchange
+    masters: Callable[[], tuple[str, ...]]  # their addresses
     has_left: Callable[[str], bool]  # whether a master with this id was removed
     catch_up: Callable[[], Awaitable[None]]  # the state here is what the cluster agrees on then
     write: Callable[[ClientCommand], Awaitable[object]]  # here or at the leader
@@ -276,7 +277,22 @@ class Security:
         self._warn_of_lockout()
         with contextlib.suppress(OSError):  # the next look tries again
             self.credentials.save_held()
-        return True
+        return await self._retire_token_of_peers()
+
+    async def _retire_token_of_peers(self) -> bool:
+        """Revoke it once all peers have joined, because their jobs can see it in the process list.
+
+        Returns whether there is none any more."""
+        now_ms, tokens = int(_now().timestamp() * 1000), self._state().trust.tokens
+        valid = [
+            token_id
+            for token_id, token in tokens.items()
+            if token.about == FOR_PEERS and self._config.peers and not token.is_over(now_ms=now_ms)
+        ]
+        if self.cluster.leads() and set(self._config.peers) <= set(self.cluster.masters()):
+            for token_id in valid:
+                await self._commit(RevokeJoinToken(id=token_id))
+        return not valid
 
     async def _repeat_rotations(self) -> None:
         """Repeat the CA rotations that a restored backup lacks, but the key ring and clients have seen."""
@@ -376,8 +392,10 @@ class Security:
                 raise Unavailable(done.why)
 
     async def _found(self) -> None:
+        if not self.cluster.leads():
+            return
         mine = self.keyring.newest(AUTHORITY)
-        if mine is None and self._config.is_lenient and self.cluster.leads():
+        if mine is None and self._config.is_lenient:
             mine = new_authority_key(self._config.listen, now=_now())
             await self.cluster.keys.share(mine)  # the others certify themselves with it
             await self.cluster.keys.for_secrets()
@@ -401,6 +419,8 @@ class Security:
             Token.draw(JOIN, role=role, authority=authority)
             for role in ("master", "worker", "admin")
         ]
+        if self._config.offline_token:
+            tokens[0] = Token.parse(self._config.offline_token)
         for token in tokens:
             uses = 1 if token.role == "admin" else 0
             await self._commit(
@@ -410,6 +430,7 @@ class Security:
                     digest=token.digest,
                     valid_ms=FIRST_TOKENS_MS,
                     uses=uses,
+                    about=FOR_PEERS if token.role == "master" and self._config.is_node else "",
                 )
             )
         self._tokens = tuple(tokens)
@@ -420,6 +441,11 @@ class Security:
         await self._is_invited.wait()
         self._is_invited.clear()
         master, worker, admin = self._tokens
+        if self._config.is_node:
+            shown = "" if self._config.offline_token else str(master)
+            return node_lines(
+                self._config.peers, master=shown, worker=str(worker), admin=str(admin)
+            )
         address, page = self._config.listen, dashboard()
         lines = first_lines(installer_url, master=str(master), worker=str(worker), admin=str(admin))
         return (
@@ -578,6 +604,12 @@ class Security:
         """Return the trusted CAs with their cross-signatures, for callers that missed a rotation."""
         vouchers = (root.voucher for root in self._state().trust.roots.values())
         return (self.roots() or self.credentials.roots) + b"".join(vouchers)
+
+    def proof_for(self, token_id: str) -> bytes:
+        """Prove the signing CA to the holder of a token, or return b"" if there is no such token."""
+        trust = self._state().trust
+        token = trust.tokens.get(token_id)
+        return b"" if token is None else proof_of(trust.issuer, token_digest=token.digest)
 
     async def enrolled(self, message: Enroll) -> Enrolled:
         """Issue a certificate to a caller with a valid token."""

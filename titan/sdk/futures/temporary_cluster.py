@@ -14,11 +14,10 @@ from titan.config import split_address
 from titan.errors import AccessDenied, Unavailable
 from titan.files.lasting_folders import is_temporary, started_clusters
 from titan.sdk.runtime import default_client
-from titan.sdk.transport.discovery import first_masters
+from titan.sdk.transport.discovery import chosen_masters, first_masters
 from titan.sdk.transport.retry import credentials_for
 from titan.wire.cluster_owners import OWNER_VARIABLE, check_owner
 
-_CHOICES: Final = ("TITAN_MASTERS", "TITAN_HOST", "TITAN_PORT")
 _CONNECT_S: Final = 2.0
 _STOP_S: Final = 20.0
 
@@ -67,7 +66,7 @@ def start_if_needed() -> None:
 
 
 def _has_cluster() -> bool:
-    return any(os.environ.get(name, "").strip(" ,") for name in _CHOICES) or _is_default_up()
+    return bool(chosen_masters()) or _is_default_up()
 
 
 def _is_default_up() -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from titan.config import split_address
+from titan.config import with_port
 from titan.sdk.nouns import AsyncNoun
 from titan.wire.messages import (
     AddMaster,
@@ -78,15 +78,15 @@ class AsyncCluster(AsyncNoun):
 
     async def add(self, address: str) -> None:
         """Adds a master that was started with `--join`. It counts once it has caught up."""
-        split_address(address)
+        address = with_port(address)
         await self._client._transport.call(AddMaster(address=address, who=self._client._who))
 
     async def remove(self, address: str) -> None:
         """Removes a master permanently. Its process exits."""
-        split_address(address)
+        address = with_port(address)
         await self._client._transport.call(RemoveMaster(address=address, who=self._client._who))
 
     async def transfer(self, address: str = "") -> str:
         """Transfers leadership, by default to the most up-to-date master. Returns its address."""
-        order = TransferLeadership(address=address, who=self._client._who)
+        order = TransferLeadership(address=address and with_port(address), who=self._client._who)
         return (await self._client._ask(order, LeaderNamed)).address

@@ -53,7 +53,7 @@ from titan.limits import (
     UPLOAD_RECONNECTS_MAX,
 )
 from titan.sdk.transport.dials import Dials
-from titan.sdk.transport.discovery import namespace_of_process
+from titan.sdk.transport.discovery import follow_members, namespace_of_process
 from titan.spec.namespaces import checked_namespace
 from titan.wire import mixed_clusters
 from titan.wire.cluster_owners import OTHER_USER
@@ -523,7 +523,7 @@ class Transport:
         self._leader = self._leader or named_leader  # This master may be cut off from the others.
         if self._credentials is not None and "TITAN_CREDENTIALS" not in os.environ:
             named = [master.address for master in connection.welcome.masters if master.address]
-            self._note_masters(self._credentials, [address, *named])
+            self._note_masters(self._credentials, address, members=named)
             await self._keep_up(self._credentials, connection.welcome.authorities, address)
         return connection
 
@@ -576,12 +576,15 @@ class Transport:
         self._credentials, self._tls = found, found.client
         return True
 
-    def _note_masters(self, credentials: Credentials, masters: Sequence[str]) -> None:
-        """The next command finds the credentials by any address of the cluster."""
+    def _note_masters(
+        self, credentials: Credentials, address: str, *, members: Sequence[str]
+    ) -> None:
+        """The next command finds the cluster and its credentials by any of its addresses."""
         from titan.security.login import note_masters
 
         try:
-            note_masters(credentials.folder, masters)
+            note_masters(credentials.folder, [address, *members])
+            follow_members(address, members)
         except OSError as error:
             log.info("cannot save the master addresses: %s", error)
 

@@ -10,6 +10,8 @@ from titan.wire.messages.base import Message, RequestRules
 class GetRoots(Message, frozen=True, kw_only=True, tag="join.roots"):
     """Call → `Roots`. The first question over a connection that proves nothing yet."""
 
+    token_id: str = ""  # of a token that was made before the cluster, and so names no authority
+
 
 class Roots(Message, frozen=True, kw_only=True, tag="join.roots_are"):
     """The authorities of the cluster, as PEM; the caller compares their digests with its token's.
@@ -19,6 +21,7 @@ class Roots(Message, frozen=True, kw_only=True, tag="join.roots_are"):
 
     certificates: bytes
     now_ms: int = 0  # the time of day there; who cannot connect compares
+    proof: bytes = b""  # for `token_id`: see `titan.security.tokens.proof_of`
 
 
 class GetInstaller(Message, frozen=True, kw_only=True, tag="join.installer"):

@@ -1,5 +1,5 @@
 CLI and SDK:
-  TITAN_MASTERS: Comma-separated `host:port` addresses. One live master is enough. Defaults to `127.0.0.1:9090`.
+  TITAN_MASTERS: Comma-separated hosts, with ports unless those are 9090. One live master is enough. Defaults to the cluster of your last login, or `127.0.0.1`.
   TITAN_HOST: Master host, if `TITAN_MASTERS` is unset.
   TITAN_PORT: Master port, if `TITAN_MASTERS` is unset.
   TITAN_CLUSTER_OWNER: Comma-separated Unix users whose [local clusters](../security/model.md#local-clusters) may be used. Also applies to workers and masters.
