@@ -90,11 +90,11 @@ def test_an_exception_passes_through_a_parent_task(client, calls) -> None:
     assert caught.value.args == ("k",)
 
 
-def test_an_exception_with_a_secret_stays_on_the_worker(client, calls) -> None:
+def test_an_exception_keeps_its_class_and_loses_its_secret(client, calls) -> None:
     client.set_secret("API_KEY", "hunter2-hunter2")
     with pytest.raises(CallFailed, match=r"KeyError: '\*\*\*'") as caught:
         client.submit(calls.leak).result()
-    assert caught.value.exception is None
+    assert (type(caught.value.exception), caught.value.exception.args) == (KeyError, ("*" * 15,))
 
 
 def test_an_async_task_returns_its_value(client, calls) -> None:

@@ -42,7 +42,10 @@ def test_three_lines_give_a_cluster_that_survives_the_loss_of_a_machine(lan, use
     assert sorted(one["host"] for one in hosts) == ["10.0.0.1", "10.0.0.2", "10.0.0.3"]
     findings = b.start("titan doctor", user=user)
     findings.wait()
-    assert ("disk of the master" in findings.text, "wrong  master" in findings.text) == (True, False)
+    assert ("disk of the master" in findings.text, "wrong  master" in findings.text) == (
+        True,
+        False,
+    )
     b.until("! titan tokens | grep 'a master joins'", user=user)
 
     b.run(f"mkdir work; cat > work/p.yaml <<'END'{PIPELINE}END", user=user)

@@ -123,18 +123,17 @@ class Completion:
     ) -> tuple[ProcessEnded, Upload | None]:
         end, file = execution.executor.read_output(execution, end)
         order = execution.order
+        if (order.secrets or order.credentials) and end.output.startswith((RAISED, FAILED_MARK)):
+            forms = secret_env.hidden(order)  # The error keeps its class, so a caller can catch it.
+            output, notes = blanked(end.output, forms), blanked(end.output_notes, forms)
+            end = replace(end, output=output, output_notes=notes)
         if order.secrets and secret_env.is_in_output(
             order, end.output, file, notes=end.output_notes
         ):
             if file is not None:
                 file.unlink(missing_ok=True)
-            is_exception = end.exit_code and end.output.startswith(RAISED)
-            end = replace(end, output=b"", output_notes=b"")  # an exception has its masked reason
-            if not is_exception:
-                return replace(end, cause=secret_env.TOLD, detail=secret_env.TOLD_DETAIL), None
-        if order.credentials and end.output.startswith((RAISED, FAILED_MARK)):
-            forms = secret_env.credential_forms(order.credentials)
-            end = replace(end, output=blanked(end.output, forms))  # A caller can still catch it.
+            end = replace(end, output=b"", output_notes=b"")
+            return replace(end, cause=secret_env.TOLD, detail=secret_env.TOLD_DETAIL), None
         if verdict.cause:
             end = replace(end, cause=verdict.cause, detail=verdict.detail)
         elif end.detail in ("", ENDED_MID_CALL) and self._is_disk_full(end):

@@ -140,7 +140,7 @@ class CallOrder:
         kept = set(map(id, self._kept_failures.copy()))
         self.history.note_unhandled(causes, is_kept=not kept.isdisjoint(map(id, causes)))
         if self.history.must_flush:
-            _blocking(self.history.flush)
+            blocking(self.history.flush)
 
     def _note_script_error(self) -> None:
         """At exit, record the exception that has ended a script. If that fails, its errors are kept."""
@@ -149,14 +149,14 @@ class CallOrder:
             with contextlib.suppress(TitanError, RuntimeError):  # no thread may start now
                 self.note_raised(error)
                 if isinstance(error, Conflict) and error.reason == "replay_diverged":
-                    _blocking(_record_divergence)
+                    blocking(_record_divergence)
 
     def before_cancel(self) -> None:
         """Record what the task has observed, since it is about to cancel a call because of that."""
         self.history.commit()
         self.follows_failure(is_harmless=False)
         if self.must_flush:
-            _blocking(self.flush)
+            blocking(self.flush)
 
     @property
     def must_flush(self) -> bool:
@@ -219,7 +219,7 @@ class CallOrder:
         from the cluster raises.
         """
         if self._earlier is None or self._replaced:
-            _blocking(self._await_replaced)
+            blocking(self._await_replaced)
         return functools.partial(self._name, is_future=is_future, is_independent=is_independent)
 
     def _name(self, base: str, data: CallData, *, is_future: bool, is_independent: bool) -> str:
@@ -312,7 +312,7 @@ class CallOrder:
     def loaded_history(self) -> History:
         """Return the history once it is loaded. This blocks, so the client's loop must not call it."""
         if self._earlier is None:
-            _blocking(self.load)
+            blocking(self.load)
         return self.history
 
     async def load(self, cluster: Cluster) -> EarlierCalls:
@@ -445,10 +445,11 @@ def prepare_attempt() -> None:
     """Before the function of a task that has earlier calls or a history."""
     order = _of(identity().attempt)
     order.is_function = True
-    _blocking(order._await_replaced)
+    blocking(order._await_replaced)
 
 
-def _blocking(work: Callable[[Cluster], Coroutine[Any, Any, R]]) -> R:
+def blocking(work: Callable[[Cluster], Coroutine[Any, Any, R]]) -> R:
+    """Do the work on the client's loop, which therefore must not call this."""
     link = default_link()
     return link.call(work(link.cluster))
 

@@ -45,7 +45,6 @@ from titan.api.steps import (
     WENT_ON,
     RecordStep,
 )
-from titan.calls import exceptions
 from titan.common.singletons import is_main_thread
 from titan.errors import Conflict, TaskCancelled
 from titan.ids import AttemptId, new_run_id
@@ -239,7 +238,7 @@ class History:
             kind, step = key[: len(STOP_ENTRY)], key[len(STOP_ENTRY) :]
             if kind == STOP_ENTRY and STEP_ENTRY + step not in without:
                 self._stops.add(STEP_ENTRY + step)
-            elif kind == COMPENSATION_ENTRY and STEP_ENTRY + step not in without:
+            elif kind == COMPENSATION_ENTRY and value and STEP_ENTRY + step not in without:
                 self._errors.owe(step, value)
 
     def _meet_foreign(self, tag: str) -> None:
@@ -574,19 +573,10 @@ class History:
             own = {STEP_ENTRY + key: place + scripts.tagged(name, self._tag)} if place else {}
             return self.due() | own
 
-    def note_error(
-        self,
-        doing: Doing,
-        error: Exception,
-        *,
-        is_refused: Callable[[bytes], object],
-        blanked: Callable[[bytes], bytes],
-    ) -> None:
-        """The step has raised it."""
-        data = exceptions.dump_chain(error)
-        is_kept = data and not is_refused(data)  # it may wait for a thread that needs the lock
+    def note_error(self, doing: Doing, error: Exception, *, encoded: bytes) -> None:
+        """The step has raised it. `encoded` is empty if a replay must not get it."""
         with self._lock:
-            self._seen[ERROR + doing.key] = blanked(data) if is_kept else _UNRECORDED
+            self._seen[ERROR + doing.key] = encoded or _UNRECORDED
             self._errors.note_failure(doing, error)
 
     def check_compensations(self, scope: str, *, only_sequential: bool = False) -> None:

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 def store_error(data: bytes) -> str:
-    """Returns its digest; "" if it holds one of the job's secrets, or the cluster does not take it."""
+    """Returns its digest; "" if the cluster does not take it."""
     try:
         task = current()
         return task._call(_store(task._there(), data))
@@ -23,10 +23,7 @@ def store_error(data: bytes) -> str:
 
 
 async def _store(task: AsyncTaskContext, data: bytes) -> str:
-    secrets = await task.steps.secrets()
-    if secrets.found_in(data):
-        return ""
-    data = secrets.blanked(data)
+    data = (await task.steps.secrets()).blanked(data)
     digest = Digest(hashlib.sha256(data).hexdigest())
     await task._cluster.put({digest: data})
     return digest

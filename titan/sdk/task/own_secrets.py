@@ -13,21 +13,38 @@ from functools import cache
 from pathlib import Path
 
 from titan.common.singletons import attempt_variables
+from titan.limits import SECRET_BYTES_MIN
+from titan.sdk.task.files.places import Move
 from titan.spec.call_marks import SEALED_VARIABLE
 from titan.spec.secret_forms import blanked, forms_of
 from titan.spec.secrets import values_in
+
+
+class _ToNames(Move):
+    """Replaces secrets by their names, so that a step stays the same when a secret is replaced."""
+
+    boundary = common_part = ""
 
 
 class OwnSecrets:
     """`declared` is the job's `secrets` field: environment variables and their templates."""
 
     def __init__(self, declared: Mapping[str, str]) -> None:
-        self._forms = {
-            variable: forms_of(values_in(os.environ.get(variable, ""), template=template))
-            for variable, template in declared.items()
+        values = {
+            variable: values_in(os.environ.get(variable, ""), template=template)
+            for variable, template in sorted(declared.items())
         }
-        self._credentials = _credential_forms(os.environ.get(SEALED_VARIABLE, ""))
-        every = [form for forms in (*self._forms.values(), self._credentials) for form in forms]
+        self._forms = {variable: forms_of(texts) for variable, texts in values.items()}
+        self.to_names = _ToNames(
+            {
+                text: f"<secret {variable}>"
+                for variable, texts in values.items()
+                for text in (*texts, *map(str.strip, texts))
+                if len(text) >= SECRET_BYTES_MIN
+            }
+        )
+        credentials = _credential_forms(os.environ.get(SEALED_VARIABLE, ""))
+        every = [form for forms in (*self._forms.values(), credentials) for form in forms]
         every += forms_of([attempt_variables().get("TITAN_JOB_TOKEN", "")])
         self._longest_first = [form.decode() for form in sorted(every, key=len, reverse=True)]
 
@@ -43,8 +60,8 @@ class OwnSecrets:
         return text
 
     def blanked(self, error: bytes) -> bytes:
-        """Returns an encoded exception with stars in place of sealed credentials."""
-        return blanked(error, self._credentials)
+        """Returns an encoded exception with stars in place of every secret."""
+        return blanked(error, map(str.encode, self._longest_first))
 
 
 @cache

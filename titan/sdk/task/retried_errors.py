@@ -101,6 +101,9 @@ class RetriedErrors:
         was_owed = self._owed.pop(doing.key, None) is not None
         if was_owed or self._is_compensation(doing.undoes):
             doing.is_harmless = False
+            if not (was_owed or is_known) and (replaced := self._unfinished(doing, name)):
+                del self._owed[replaced]
+                entries[COMPENSATION_ENTRY + replaced] = b""
             self._kept += [mishap.error for mishap in self._mishaps]
             self._mishaps = self._unrelated_mishaps(doing)
             for step in () if was_owed or is_known else doing.lineage():
@@ -124,6 +127,12 @@ class RetriedErrors:
             doing.branch.keys.add(doing.key)
         self._standing.setdefault(doing.name, set())
         return entries
+
+    def _unfinished(self, doing: Doing, name: str) -> str:
+        """Return the key under which this compensation had begun, if it has other arguments by now."""
+        same, recorded = _Compensation(name, doing.scope, True), doing._shared.recorded_steps
+        keys = (key for key, owed in self._owed.items() if owed == same and key not in recorded)
+        return next(keys, "") if doing.is_sequential else ""
 
     def begin_call(self, *, is_sequential: bool, mishaps: Iterable[str]) -> None:
         """Note a call that is not harmless. It follows errors as a step does, and always stands."""

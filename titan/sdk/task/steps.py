@@ -37,7 +37,7 @@ from titan.api.effects import CommitEffects, Effect
 from titan.api.jobs import GetJobSpec
 from titan.api.old_records import is_old_adapter
 from titan.api.steps import WAIT_WORK, GetStepValues, RecordStep, StepValue
-from titan.calls import pickles
+from titan.calls import exceptions, pickles
 from titan.calls.conversion import as_type
 from titan.calls.notes import Survey, classes_of
 from titan.calls.parameters import hints_of
@@ -55,7 +55,7 @@ from titan.limits import (
 )
 from titan.sdk.fingerprint import DataWalk, name_of
 from titan.sdk.task.branches import current_branch
-from titan.sdk.task.call_order import CallOrder, current_order, moved, note_if_refusal
+from titan.sdk.task.call_order import CallOrder, blocking, current_order, moved, note_if_refusal
 from titan.sdk.task.catching_up import catch_up, hold_while, recall_awaited
 from titan.sdk.task.context import (
     REPLAYER_ATTEMPT,
@@ -237,10 +237,8 @@ class Doing:
         futures = self.order.in_steps.pop(self.key, ()) if self.order else ()
         may_lose_failure = any(one._may_fail_unseen() for one in futures)
         if self.order and self.secrets and isinstance(error, Exception):
-            is_refused = bool if may_lose_failure else self.secrets.found_in
-            self.order.history.note_error(
-                self, error, is_refused=is_refused, blanked=self.secrets.blanked
-            )
+            data = b"" if may_lose_failure else self.secrets.blanked(exceptions.dump_chain(error))
+            self.order.history.note_error(self, error, encoded=data)
         self.close()
 
     @contextlib.contextmanager
@@ -306,6 +304,8 @@ class Steps:
         """Return the step, with its value if an earlier attempt has left it."""
         if (order := current_order()) is not None:
             await order.load(self._cluster)  # `name` must not block the client's loop
+        if name_of(unwrapped(work)) != WAIT_WORK:
+            await self.secrets()
         return await self.recall(self.prepare(self.name(name, work, args, kwargs)))
 
     def name(
@@ -316,8 +316,10 @@ class Steps:
         key = work.key if isinstance(work, Keyed) else NO_KEY
         given = to_labels()((name, *call) if key is NO_KEY else (name, (), {KEYED: key}))
         above, part = "" if around is None else around.key, part_here()
-        same = (walk := DataWalk()).content((above, part, given)).hex()[:_KEY_CHARS]
-        function, order = name_of(unwrapped(work)), current_order()
+        function, order, data = name_of(unwrapped(work)), current_order(), given
+        if function != WAIT_WORK:
+            data = (self._known_secrets() or blocking(self.secrets)).to_names(given)
+        same = (walk := DataWalk()).content((above, part, data)).hex()[:_KEY_CHARS]
         equals = self._equal_steps if order is None else order.equal_steps
         try:
             if function == WAIT_WORK or _is_interchangeable(work, is_data=not walk.left_out):
@@ -547,11 +549,12 @@ class Steps:
             follows_failure=doing.follows_failure,
         )
 
-    async def secrets(self) -> OwnSecrets:
+    async def secrets(self, cluster: Cluster | None = None) -> OwnSecrets:
         """Returns the job's secrets. Their declaration is read from the cluster at most once."""
         if (secrets := self._known_secrets()) is None:
             query = GetJobSpec(run=RunId(self._me.run), job=JobId(self._me.job))
-            secrets = self._secrets = OwnSecrets((await self._cluster.read(query, JobSpec)).secrets)
+            spec = await (cluster or self._cluster).read(query, JobSpec)
+            secrets = self._secrets = OwnSecrets(spec.secrets)
         return secrets
 
     def _known_secrets(self) -> OwnSecrets | None:

@@ -62,10 +62,12 @@ def _to_labels(found: tuple[tuple[str, str], ...]) -> Move:
 class Move:
     """Replaces folders in the texts and paths of plain data. A value without any is returned itself."""
 
+    boundary, common_part = r"(?![\w-])", "/"  # what follows each target, and what each contains
+
     def __init__(self, targets: Mapping[str, str]) -> None:
         self.targets = {old: new for old, new in targets.items() if old != new}
         longest_first = sorted(self.targets, key=len, reverse=True)
-        self._pattern = re.compile(rf"(?:{'|'.join(map(re.escape, longest_first))})(?![\w-])")
+        self._pattern = re.compile(rf"(?:{'|'.join(map(re.escape, longest_first))}){self.boundary}")
 
     def __call__(self, value: T) -> T:
         """What holds a replaced part is copied."""
@@ -74,7 +76,7 @@ class Move:
 
     def _moved(self, value: Any, seen: dict[int, Any], depth: int) -> Any:
         if (kind := type(value)) is str:
-            return self._pattern.sub(self._target, value) if "/" in value else value
+            return self._pattern.sub(self._target, value) if self.common_part in value else value
         if kind in _SKIPPED or not depth:
             return value
         if issubclass(kind, PurePath):
