@@ -25,7 +25,7 @@ def lan(installation, open_folder, tmp_path):
 
 def wait_for(machine, *, masters, workers, user="root"):
     """Return the status once that many masters vote and that many workers are online."""
-    status = f"titan cluster status | grep -cE '(leader|follower) +voter' | grep -qx {masters}"
+    status = f"titan cluster status 2>&1 | grep -cE '(leader|follower) +voter' | grep -qx {masters}"
     count = f"titan workers 2>&1 | grep -c online | grep -qx {workers}"
     return json.loads(machine.until(f"{status}; {count}; titan status --json", user=user))
 
