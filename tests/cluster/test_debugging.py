@@ -189,7 +189,7 @@ async def test_a_failed_pipeline_is_examined_fixed_and_continued(shared, tmp_pat
         "rerun", run.id, "--code", ".", "-f", env=env_of(shared), cwd=project
     )
     assert code == 0, said
-    assert await client.jobs.logs(run, "train") == f"{inputs}\n"
+    assert await client.jobs.logs(run, "train") == f"{inputs} saved\n"  # Its checkpoint stays.
     assert await client.jobs.logs(run, "report") == "new\n"
     first, second, third = (await client.get_job("train", run)).code
     assert first == second != third

@@ -774,7 +774,7 @@ async def test_every_command_gives_the_result_of_a_new_run_or_names_one_that_doe
         ("nested", "repair --keep-completed"): ["30;", 1, 1],
         ("nested", "retry {bad}"): ["30;", 2, 1],
         ("steps", "repair --job {good}"): ["30;", 2, 1],
-        ("steps", "skip {bad}"): ["300;", 2, 1],
+        ("steps", "skip {bad}"): ["210;", 1, 1],  # A replay keeps the completed item.
     }
 
     async def outcome(way: str, command: str) -> object:

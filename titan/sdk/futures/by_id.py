@@ -167,7 +167,8 @@ class FutureById(JobFuture[R]):
 
     def _await_end(self, timeout: float | None) -> None:
         def has_ended() -> bool:
-            self._wait(math.inf if timeout is None else timeout, is_bounded=timeout is not None)
+            with contextlib.suppress(TimeoutError):  # A replay must get that timeout too.
+                self._wait(math.inf if timeout is None else timeout, is_bounded=timeout is not None)
             return Future.done(self)
 
         if not (has_ended() if timeout is None else self._look(has_ended)):
