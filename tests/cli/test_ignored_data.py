@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from titan.cli.submit import local_files
+from titan.pipeline_file.loader import load_pipeline
 from titan.project.bundle import bundle_project
 from titan.project.ignore import walk
 from titan.sdk.graph.live_project import LiveProject
@@ -152,3 +153,14 @@ def test_the_code_of_the_warning_silences_it(caplog, monkeypatch):
     monkeypatch.setenv("TITAN_SILENCE", "ignored")
     bundle_project(".").close()
     assert caplog.messages[0].endswith("[ignored_paths]")
+
+
+def test_a_file_that_env_file_names_is_not_missed(caplog: pytest.LogCaptureFixture) -> None:
+    Path(".gitignore").write_text("*.env\n")
+    Path("deploy.env").write_text("A=1")
+    Path("other.env").write_text("B=1")
+    Path("p.yaml").write_text("jobs: [{id: a, command: env, env_file: ./deploy.env}]")
+    bundle = load_pipeline("p.yaml").pack()
+    assert bundle is not None
+    bundle.close()
+    assert "not uploaded: other.env. " in caplog.text

@@ -55,7 +55,7 @@ from titan.project.git_versions import repositories
 from titan.project.ignore import walk
 from titan.project.ignore_rules import line_for
 from titan.project.ignored_data import IgnoredData
-from titan.project.private_files import private_among, with_owner_only_listed
+from titan.project.private_files import listed_in, private_among, with_owner_only_listed
 from titan.project.stat_index import StatIndex, Status
 from titan.project.user_cache import claim_warning
 from titan.spec.file_names import named
@@ -217,7 +217,7 @@ def bundle_project(
     found = self_contained(found)
     ignored_data = (watch and watch.ignored_data) or IgnoredData(root)
     if ignored:
-        ignored_data.check(ignored, sent={entry.name for entry in found})
+        ignored_data.check(ignored, sent={entry.name for entry in found} | listed_in(found))
     if watch is not None:
         watch.ignored_data = ignored_data
     times = {

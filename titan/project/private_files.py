@@ -81,7 +81,7 @@ def with_owner_only_listed(entries: list[Entry]) -> list[Entry]:
     """Return the entries with a list that also names the files that only their owner may read."""
     if not (names := _owner_only(entries)):
         return entries
-    content = b"\0".join(map(os.fsencode, sorted(names | _listed(entries))))
+    content = b"\0".join(map(os.fsencode, sorted(names | listed_in(entries))))
     others = [one for one in entries if one.name != LIST_NAME]
     return [*others, Entry(LIST_NAME, content, len(content))]
 
@@ -103,7 +103,8 @@ def _umask() -> int:
     return mask
 
 
-def _listed(entries: list[Entry]) -> set[str]:
+def listed_in(entries: list[Entry]) -> set[str]:
+    """Return the names in the list of files to seal, such as those of `env_file`."""
     lists = (_content_of(one) for one in entries if one.name == LIST_NAME and one.size)
     return {os.fsdecode(name) for one in lists for name in one.split(b"\0")}
 
@@ -146,7 +147,7 @@ def private_among(entries: list[Entry]) -> list[Entry]:
 
     Raises `LimitExceeded`, `InvalidSpec` and `Conflict`.
     """
-    listed = _listed(entries)
+    listed = listed_in(entries)
     listed |= _with_keys(entries)
     found = sorted(one for one in entries if one.size and (one.name in listed or _is_private(one)))
     if sum(one.size for one in found) > SEALED_BYTES_MAX:
