@@ -56,3 +56,13 @@ async def test_a_run_keeps_another_schedule_and_a_given_name_replaces_it(tmp_pat
     assert (await titan("schedules", "get", "nightly"))[0] == 0
     assert await succeeds(tmp_path / "other", SCRIPT, (*CRON, "--name", "nightly", "nightly.sh"))
     assert await succeeds(tmp_path / "other", *WAYS["script"])
+
+
+@pytest.mark.parametrize(
+    "words", [("deploy",), ("pipelines", "save"), ("pipelines", "set", "nightly")], ids=" ".join
+)
+async def test_a_derived_name_replaces_no_given_one(tmp_path, words):
+    named = {"nightly.yaml": f"name: nightly\n{SCHEDULED['nightly.yaml']}"}
+    assert await succeeds(tmp_path / "own", named, (*words, "nightly.yaml"))
+    assert not await succeeds(tmp_path / "other", *WAYS["scheduled file"])
+    assert await succeeds(tmp_path / "own", *WAYS["scheduled file"])

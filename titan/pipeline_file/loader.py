@@ -110,6 +110,10 @@ class LoadedPipeline(NamedTuple):
         source = msgspec.structs.replace(self.source, variables=variables)
         return self._replace(spec=spec, source=source, variables={})
 
+    def of_project(self, identity: str) -> LoadedPipeline:
+        """Return it with the project that it comes from."""
+        return self._replace(source=msgspec.structs.replace(self.source, folder=identity))
+
     def named_files(self) -> set[str] | None:
         """Return the files of `project_dir` that travel; None if all do."""
         if self.project_dir is None or not self.is_partial:
@@ -227,7 +231,8 @@ def load_pipeline(
             hint="generate the jobs with the Python SDK, or split the pipeline",
         )
     defaults = path.defaults if isinstance(path, FileWithDefaults) else {}
-    return parse_pipeline(data, path=file, open_world=open_world, defaults=defaults, shell=shell)
+    loaded = parse_pipeline(data, path=file, open_world=open_world, defaults=defaults, shell=shell)
+    return loaded.of_project(identity_of(file.parent))
 
 
 def _load_function(file: Path, name: str) -> LoadedPipeline:

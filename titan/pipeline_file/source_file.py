@@ -24,7 +24,7 @@ class SourceFile(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     labels: dict[str, str] = {}
     schedule: ScheduleSpec | None = None
     triggers: dict[str, TriggerSpec] = {}
-    folder: str = ""  # of a task: see `titan/project/identity.py`
+    folder: str = ""  # its project: see `titan/project/identity.py`
     variables: dict[str, dict[str, str]] = {}  # the sealed values of each `env_file`
 
     @property

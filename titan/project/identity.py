@@ -21,8 +21,16 @@ def identity_of(folder: Path) -> str:
     folder = folder.resolve()
     name = str(folder)
     if (top := work_tree_of(folder)) and (origin := _origin_of(top)):
+        if origin.startswith("/"):  # a clone of a local clone, as a sync makes one
+            origin = _origin_of(Path(origin)) or origin
         name = str(origin / folder.relative_to(top))
     return " ".join(readable(name).split())[-LABEL_VALUE_CHARS_MAX:]
+
+
+def names_of(place: Path) -> tuple[str, str]:
+    """What the project of a folder or file may be known as: its path counts too. Blocks."""
+    folder = (place if place.is_dir() else place.parent).resolve()
+    return identity_of(folder), str(folder)
 
 
 def _origin_of(top: Path) -> str:

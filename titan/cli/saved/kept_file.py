@@ -20,7 +20,7 @@ from titan.cli.saved import deploy_notes, pipeline_changes
 from titan.errors import AccessDenied, Conflict, NotFound, TitanError
 from titan.pipeline_file.loader import LoadedPipeline
 from titan.pipeline_file.source_file import SourceFile
-from titan.project.identity import identity_of
+from titan.project.identity import names_of
 from titan.sdk.caller import owner
 from titan.spec.labels import PROJECT_LABEL
 from titan.spec.model import JobSpec, PipelineSpec, Scalar
@@ -52,7 +52,7 @@ async def _deploy(
             name=spec.name,
             bundle=bundle,
             bundle_times=times,
-            labels=with_project(labels, loaded),
+            labels=labels,
             owner=owner(),
             source_file=loaded.source.digest,
         )
@@ -67,12 +67,6 @@ async def _deploy(
     if note := before.note_on(spec):
         output.say(note, err=True)
     return versions[spec.name]
-
-
-def with_project(labels: Mapping[str, str], loaded: LoadedPipeline) -> dict[str, str]:
-    """A pipeline that is named after its file records the project, for `refuse_other_project`."""
-    own = {} if loaded.is_named else {PROJECT_LABEL: identity_of(loaded.path.parent)}
-    return {**labels, **own}
 
 
 async def refuse_other_project(client: AsyncClient, loaded: LoadedPipeline) -> None:
@@ -101,7 +95,7 @@ async def refuse_other_project(client: AsyncClient, loaded: LoadedPipeline) -> N
 async def other_project(client: AsyncClient, saved: PipelineView, *, folder: Path) -> str:
     """Name the project of a saved pipeline if that is known and not this folder's, or return ""."""
     theirs = saved.labels.get(PROJECT_LABEL) or (await _source_of(client, saved)).folder
-    is_own = theirs in ("", identity_of(folder), str(folder.resolve()))
+    is_own = theirs in ("", *names_of(folder))
     return "" if is_own else f"the files of {theirs}"
 
 

@@ -108,10 +108,9 @@ def _save(
     spec = loaded.spec
     called = name or spec.name
     if not name:
-        from titan.cli.saved.kept_file import refuse_other_project, with_project
+        from titan.cli.saved.kept_file import refuse_other_project
 
         ask.run(lambda client: refuse_other_project(client, loaded))
-        labels = with_project(labels, loaded)
     before = ask.run(lambda client: _latest_version(client, called))
     number = ask.run(
         lambda client: client.pipelines.set(called, file, labels=labels, base_version=base_version)

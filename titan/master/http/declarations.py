@@ -226,7 +226,8 @@ async def jobs_to_add(api: Api, run: RunId, draft: Draft) -> tuple[JobSpec, ...]
 
 async def _packed(api: Api, draft: Draft, *, joins: Joins = None) -> Packed:
     async with sources.project_of(api, draft.base) as project:
-        return await asyncio.to_thread(packed, draft, joins=joins, project=project)
+        loaded, bundle = await asyncio.to_thread(packed, draft, joins=joins, project=project)
+        return Packed(loaded.of_project(project.source.folder if project else ""), bundle)
 
 
 async def _sealed(api: Api, draft: Draft, *, joins: Joins = None) -> Packed:
