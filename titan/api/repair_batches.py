@@ -48,6 +48,7 @@ class Repairer:
     gather: Callable[..., Awaitable[Sequence[Any]]]
     by: str = ""
     note: str = ""
+    code_of: tuple[str, ...] = ()
     _codes: dict[str, UseCode] = field(default_factory=dict)
 
     async def plan(
@@ -106,6 +107,7 @@ class Repairer:
                     in_batches=in_batches,
                     in_pages=in_batches,
                     codes=self._codes or None,
+                    code_of=self.code_of,
                 )
             )
             unknown = {key: run for run, key in plan.projects.items() if key not in self._codes}

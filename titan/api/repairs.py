@@ -161,6 +161,7 @@ class PlanRepair(Query, frozen=True, kw_only=True, tag="repair.plan"):
     in_pages: bool = False  # it also handles `next_page_ms`
     page_ms: int = 0  # only list, in `batches`, the next page of runs that are older than this
     codes: dict[str, UseCode] | None = None  # `repair.code` for each of `RepairPlan.projects`
+    code_of: Few[str] = ()  # what the label `titan/project` may call the project of that code
 
 
 class RunRepair(msgspec.Struct, frozen=True, kw_only=True):

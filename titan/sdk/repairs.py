@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+from pathlib import Path
 
 from titan.api.repair_batches import Repairer
 from titan.api.repairs import Repair, RepairPlan
 from titan.api.runs import RunView
+from titan.project.identity import names_of
 from titan.sdk.caller import owner
 from titan.sdk.code import CodeApi
 
@@ -24,4 +26,5 @@ class RepairsApi(CodeApi):
             gather=asyncio.gather,
             by=owner(),
             note=reason,
+            code_of=await asyncio.to_thread(names_of, Path(repair.code)) if repair.code else (),
         )

@@ -16,7 +16,7 @@ from titan.spec.values import kind_of
 
 SUBMISSION_LABEL: Final = "titan/submission"  # a digest of the work behind an idempotency key
 MODULE_LABEL: Final = "titan/module"  # of the task of a detached call
-PROJECT_LABEL: Final = "titan/project"  # of a pipeline that is named after its file
+PROJECT_LABEL: Final = "titan/project"  # of a detached call or a scheduled command
 APPLICATION_LABEL: Final = "titan/application"  # the run has the current code of this application
 FOLLOWS_LABEL: Final = "titan/follows"  # the run takes the current code of this application
 _KEY_TEXT: Final = rf"[A-Za-z0-9._/-]{{1,{LABEL_KEY_CHARS_MAX}}}"

@@ -49,6 +49,7 @@ from titan.limits import BACKFILL_TIMES_MAX, REPAIR_RUNS_MAX
 from titan.spec import editions, partial
 from titan.spec.cron import Calendar
 from titan.spec.dates import ranges_of
+from titan.spec.labels import PROJECT_LABEL
 from titan.spec.namespaces import plain, qualified
 from titan.spec.problems import did_you_mean
 from titan.spec.timetable import date_at, times_on
@@ -130,9 +131,13 @@ def plan_repair(
         left_out += [_left_behind(state, run) for run in behind if run.id not in runs]
     if is_filtered and repair.pipeline and repair.batch is None:
         left_out += _failed_sub_runs(state, repair)
-    projects = {name: _project_of(run) for name, run in runs.items() if repair.code}
+    foreign = {name: one for name, run in runs.items() if (one := _foreign(run, query))}
+    projects = {
+        name: _project_of(run) for name, run in runs.items() if repair.code and name not in foreign
+    }
     found = [
-        _plan(state, run, repair, code=(query.codes or {}).get(projects.get(name, "")))
+        foreign.get(name)
+        or _plan(state, run, repair, code=(query.codes or {}).get(projects.get(name, "")))
         for name, run in runs.items()
     ]
     if repair.code and is_filtered:
@@ -180,6 +185,16 @@ def _redone(state: State, planned: list[RunRepair], *, action: str) -> Iterator[
                 dates = merging.repeated_dates(state, key, old) if old.state else [*old.merged]
             for date in dates:
                 yield run.pipeline, date, None if is_whole else jobs
+
+
+def _foreign(run: Run, query: PlanRepair) -> RunRepair | None:
+    """Refuse new code for a call of another project, unless the repair names the call or that project."""
+    theirs, repair = run.labels.get(PROJECT_LABEL, ""), query.repair
+    is_named = repair.runs or any(one.partition("=")[0] == PROJECT_LABEL for one in repair.labels)
+    if is_named or run.pipeline or not query.code_of or theirs in ("", *query.code_of):
+        return None
+    why = f"it is of the project {theirs}; if that is the same one, add --label {PROJECT_LABEL}"
+    return RunRepair(run=run.id, name=run.name, refused="other_project", why=f"{why}={theirs}")
 
 
 def _project_of(run: Run) -> str:

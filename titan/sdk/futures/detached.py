@@ -10,6 +10,7 @@ import inspect
 import sys
 from collections.abc import Coroutine, Mapping, Sequence
 from concurrent.futures import Future
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from msgspec.structs import replace
@@ -19,9 +20,10 @@ from titan.calls.variables import SCRIPT_MODULE
 from titan.common.deadlines import requests_within
 from titan.common.singletons import fork_safe_lock
 from titan.common.user_log import warn
-from titan.errors import NotFound, TimedOut, UnknownOutcome, UserError
+from titan.errors import AccessDenied, NotFound, TimedOut, UnknownOutcome, UserError
 from titan.ids import Digest, RunId, new_run_id
 from titan.limits import LABELS_PER_RUN_MAX
+from titan.project.identity import identity_of
 from titan.sdk import idempotency
 from titan.sdk.caller import budget_of, labels_of, owner
 from titan.sdk.fingerprint import UnorderedWalk, digest, name_of
@@ -36,10 +38,11 @@ from titan.sdk.open_runs.edges import CallFuture, Edges, copy_spec, place_of, wi
 from titan.sdk.open_runs.run import CallerProject
 from titan.sdk.sending import prepare, start_run, upload_project
 from titan.sdk.task.context import identity
+from titan.sdk.user_code.projects import bundle_here
 from titan.spec.call_marks import DETACHED_PREFIX
 from titan.spec.durations import seconds_of
 from titan.spec.isolation import needs_provisioning
-from titan.spec.labels import FOLLOWS_LABEL, MODULE_LABEL
+from titan.spec.labels import FOLLOWS_LABEL, MODULE_LABEL, PROJECT_LABEL
 
 if TYPE_CHECKING:
     from titan.sdk.cluster import Cluster, Link
@@ -49,6 +52,7 @@ if TYPE_CHECKING:
 R = TypeVar("R")
 _MODULE_CHARS_MAX: Final = 80  # with the task's name, it fits into a job's program
 _choosing_project = fork_safe_lock()
+_identities: dict[tuple[Path, str], str] = {}  # by folder, and in a job by bundle
 
 
 class DetachedCall(FutureById[R]):
@@ -163,6 +167,9 @@ class DetachedCall(FutureById[R]):
         if self._has_gone_on or (self._may_exist and await _exists(cluster, self._query.run)):
             return
         bundle, times = await self._project(cluster)
+        has_room = len(self._labels) < LABELS_PER_RUN_MAX - 1
+        if has_room and self._layout and (project := await _identity(cluster, self._layout.root)):
+            self._labels = {PROJECT_LABEL: project, **self._labels}
         # With the module in its job, a call is never packed with those of another task.
         program = DETACHED_PREFIX + ".".join(filter(None, (self._module, graph.name)))
         specs = (*graph.specs(), *self._copies)
@@ -196,6 +203,18 @@ class DetachedCall(FutureById[R]):
                 "done some of its work; nothing will run unless you repair it or use a new key",
             )
         self._set_id(f"{run}.{found.created_ms}")
+
+
+async def _identity(cluster: Cluster, root: Path) -> str:
+    """A job has only a copy of its project, so it passes on what its own run knows."""
+    if (key := (root, bundle_here(root))) not in _identities:
+        found = "" if cluster.attempt else await asyncio.to_thread(identity_of, root)
+        with contextlib.suppress(AccessDenied, NotFound):
+            found = found or (await cluster.run(RunId(identity().run))).labels.get(
+                PROJECT_LABEL, ""
+            )
+        _identities[key] = found
+    return _identities[key]
 
 
 async def _exists(cluster: Cluster, run: RunId) -> bool:
