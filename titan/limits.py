@@ -1143,7 +1143,7 @@ SECRET_BYTES_MIN: Final = 4  # what is shorter cannot be hidden: half of every l
 SECRET_LINE_BYTES_MIN: Final = 8  # the same for one line of several: as `{` or `"type": …`
 SECRET_ESCAPED_BYTES_MAX: Final = 4 * KIB  # longer values are masked in fewer escaped forms
 SEALED_BYTES_MAX: Final = 2 * MIB  # of a project's private files together: they fit into one frame
-SEALED_VALUE_CHARS_MIN: Final = 12  # a shorter one, as `development`, makes no file private
+SEALED_VALUE_CHARS_MIN: Final = 12  # a shorter file, as `DEBUG=1`, is in others by chance
 SEALED_CREDENTIAL_CHARS_MIN: Final = 6  # a shorter value, as `null` or `false`, is a setting
 SEALED_CREDENTIALS_MAX: Final = 500  # of one job; each write to its log is compared with them all
 SEALED_AT_ONCE_MAX: Final = 5000  # the leader encrypts them in one turn of its loop

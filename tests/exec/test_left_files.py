@@ -1,13 +1,14 @@
 """Large undeclared files that a worker keeps."""
 
 import os
+from pathlib import Path
 
 import pytest
 
 from titan.errors import NotFound
 from titan.exec.files import left_files
 from titan.exec.files.left_files import LeftFiles
-from titan.files.fileset import changed_since
+from titan.files.fileset import Found, changed_since
 from titan.wire.messages import FetchLeftFiles
 
 
@@ -62,3 +63,12 @@ async def test_a_link_in_place_of_a_folder_is_not_followed(tmp_path):
     model.symlink_to(model.rename(tmp_path / "elsewhere"))
     with pytest.raises(NotFound):
         await fetch(left)
+
+
+async def test_a_later_write_does_not_change_a_kept_file(tmp_path: Path) -> None:
+    (file := tmp_path / "cwd/error.log").parent.mkdir()
+    file.write_text("first")
+    found = [Found("error.log", file, 0o644, 5, False, file.stat().st_mtime_ns)]
+    await LeftFiles(tmp_path / "left").keep("r", 1, cwd=None, found=found, is_private=True)
+    file.write_text("later")
+    assert [one.read_text() for one in tmp_path.glob("left/*/files/*")] == ["first"]

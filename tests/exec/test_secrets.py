@@ -189,13 +189,13 @@ async def test_undeclared_files_that_hold_a_secret_are_left_out(
     assert ON_WORKER not in ended.finding
 
 
-async def test_undeclared_files_that_hold_a_long_sealed_value_stay_on_the_worker(
+async def test_undeclared_files_that_hold_a_sealed_credential_stay_on_the_worker(
     master: FakeMaster, start: StartWorker
 ) -> None:
     await start()
-    env = {"PG": 'twelve"chars', "ENV": "development", "PLAIN": PW}
-    line = b'echo "$PG" > raw; echo \'twelve\\"chars\' > json; echo "$ENV $PLAIN" > notes'
-    master.say(replace(order(1, shell=line, env=env, keeps_files=True), sealed_names=("PG", "ENV")))
+    env = {"PW": 'twelve"chars', "ENV": "a long ordinary setting", "PLAIN": PW}
+    line = b'echo "$PW" > raw; echo \'twelve\\"chars\' > json; echo "$ENV $PLAIN" > notes'
+    master.say(replace(order(1, shell=line, env=env, keeps_files=True), sealed_names=("PW", "ENV")))
     ended = await result(master, 1)
     assert [one.path for one in ended.artifacts.files] == ["notes"]
     assert ON_WORKER in ended.finding

@@ -401,9 +401,7 @@ async def test_a_detached_call_fails_for_files_with_sealed_content(secure_run_as
     assert done.returncode == 0, done.stderr
     run, reason = done.stdout.split(maxsplit=1)
     assert ("env.yml, key.txt" in reason, "ok.txt" in reason) == (True, False), reason
-    (to := tmp_path / "bob").mkdir()
-    await secure_run_as.titan("bob", "artifacts", "get", run, cwd=to)
-    assert {one.name for one in to.rglob("*") if one.is_file()} == {"ok.txt"}
+    await check_downloads(secure_run_as, run, tmp_path)
 
 
 async def check_downloads(cluster, run, folder):
@@ -463,3 +461,11 @@ async def test_private_files_that_have_expired_cost_no_other_file(secure_run_as,
     assert (code, out.splitlines()[:1]) == (0, ["some have expired"]), err
     assert len(list(folder.glob("got/*.txt"))) == count
     assert len(list(folder.glob("got/*.yml"))) == JOBS_MAX
+
+
+async def test_a_copy_of_a_sealed_file_is_private_without_credentials(shared, tmp_path):
+    line = "cp .env copy; cut -d= -f2 .env > name"
+    folder = write(tmp_path, {".env": "COMPANY=Acme Documents Ltd\n", "pyproject.toml": ""})
+    env = {"TITAN_MASTERS": ",".join(shared.addresses)}
+    _, _, err = await titan("run", "--", "sh", "-c", line, cwd=folder, env=env)
+    assert re.search("only for the author and operators: copy$", err, re.MULTILINE), err

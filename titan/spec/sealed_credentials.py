@@ -1,7 +1,7 @@
 """Which parts of sealed files and variables are credentials, as opposed to ordinary settings.
 
-Workers and the SDK mask them as they mask secrets. A setting can look like one, so finding a credential
-never fails a job.
+Workers and the SDK mask them as they mask secrets. A setting can look like one, so a job may still
+return one.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from urllib.parse import unquote
 from titan.limits import SEALED_CREDENTIAL_CHARS_MIN, SEALED_CREDENTIALS_MAX, SECRET_BYTES_MAX
 
 _KEY_CHARS_MIN: Final = 16  # `SORT_KEY` names a column
+_KEY_LINE_CHARS_MIN: Final = 32
 _KEY: Final = re.compile(r"(?i:keys?(?![a-z]))|Keys?(?![a-z])")
 _TELLING: Final = re.compile(
     r"(?i:secret|passw(or)?d|passphrase|token(?!iz)|credential|authorization|connection.?string"
@@ -77,7 +78,10 @@ def _url_passwords(text: str) -> Iterator[str]:
 
 def _tokens(text: str) -> Iterator[str]:
     """Words with a long run of letters and digits. Of a URL, only that run counts."""
+    is_key = "PRIVATE KEY-----" in text
     for word in _WORD.findall(text):
         runs = [one for one in _RANDOM.findall(word) if not (one.isalpha() or one.isdigit())]
-        if runs:
+        if is_key and len(word) >= _KEY_LINE_CHARS_MIN:
+            yield word
+        elif runs:
             yield from runs if word.startswith("//") else [word]

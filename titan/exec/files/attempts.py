@@ -18,6 +18,7 @@ from collections.abc import (
     Collection,
     Container,
     Iterable,
+    Mapping,
     Sequence,
 )
 from functools import partial
@@ -44,11 +45,10 @@ from titan.exec.files.unkept import (
     ProjectChanges,
     among_artifacts,
     names_above,
+    remark_above,
     remark_of_call,
     remark_private,
     remark_withheld,
-    undeclared_changes,
-    why_lost,
     why_unwritten,
 )
 from titan.exec.functions.orders import is_unattended
@@ -65,6 +65,7 @@ from titan.files import fileset
 from titan.files.fast_digests import is_fast_digest
 from titan.files.file_metadata import Given, Lineage
 from titan.files.fileset import Found, Incomplete, Store
+from titan.files.folder_changes import Entry, FolderChanges
 from titan.files.given_files import GIVEN_CHECKPOINT, GIVEN_INPUTS, note_inputs
 from titan.ids import AttemptId, Digest, is_digest
 from titan.limits import (
@@ -149,6 +150,8 @@ class AttemptFiles:
         self._queued: set[AttemptId] = set()
         self._resume_remarks: dict[AttemptId, str] = {}
         self._started_ns: dict[AttemptId, int] = {}  # of the processes that have artifacts
+        self._with_inputs: dict[AttemptId, dict[str, Entry]] = {}  # as unattended calls find it
+        self._last_kept: tuple[Written, Ending] | None = None  # the calls of a batch share it
         self._transient = transient
         self.values = CallValues(cache, transient)
         self.checkpoints = Checkpoints(
@@ -182,6 +185,9 @@ class AttemptFiles:
             await undisturbed(
                 inputs.backdate, workspace.cwd, kept, workspace.mtimes, order.submitted_ms
             )
+        if chosen and is_unattended(order):
+            listed = await undisturbed(partial(FolderChanges, str(workspace.cwd), events=None))
+            self._with_inputs[order.attempt] = listed.entries
         out = order.spec.artifacts_out
         if lineages := {one.target: one.lineage for one in chosen if one.lineage} if out else {}:
             await undisturbed(_note_inputs, workspace, lineages, out)
@@ -273,11 +279,11 @@ class AttemptFiles:
             try:
                 ending = Ending()
                 if order.spec.artifacts_out:
-                    ending = await self._store_declared(order, workspace, put, is_fast=is_fast)
-                    if went_well and is_unattended(order) and not ending.cause:
-                        changed = await asyncio.to_thread(undeclared_changes, workspace, order.spec)
-                        changed = await differing(changed, workspace.cwd, order, self._projects)
-                        ending = _lost_update(ending.artifacts, changed) if changed else ending
+                    store = partial(self._store_declared, order, workspace, put, is_fast=is_fast)
+                    rest = (
+                        await self._written_in(order, workspace) if is_unattended(order) else None
+                    )
+                    ending = await (self._keep_or_fail(order, rest, store) if rest else store(()))
                 elif _keeps_call_files(order):
                     ending = await self._keep_written_in(order, workspace)
                 elif order.spec.keeps_files:
@@ -338,7 +344,7 @@ class AttemptFiles:
     ) -> Ending | None:
         """Return the call's failure if these files of the project differ from the uploaded ones."""
         changed = await differing(names, cwd, order, self._projects)
-        return _lost_update(None, changed) if changed else None
+        return _lost_update(changed) if changed else None
 
     async def keep_written(self, order: RunAttempt, written: Written) -> Ending:
         """Store the files of a call whose result is small."""
@@ -348,15 +354,22 @@ class AttemptFiles:
     async def _keep_written_in(self, order: RunAttempt, workspace: Workspace) -> Ending:
         if workspace.mtimes is None:
             return Ending(finding=AFTER_RESTART)
-        written = await asyncio.to_thread(_written_in, workspace, order.attempt)
-        return await self._keep_written(order, written)
+        return await self._keep_written(order, await self._written_in(order, workspace))
+
+    async def _written_in(self, order: RunAttempt, workspace: Workspace) -> Written | None:
+        start = self._with_inputs.get(order.attempt)
+        return await asyncio.to_thread(_written_in, workspace, order, start)
 
     async def _keep_written(self, order: RunAttempt, written: Written | None) -> Ending:
         """Upload small files, and keep large ones here. The caller fetches them."""
         if written is None:
             return Ending()
         if is_unattended(order):
-            return await self._keep_or_fail(order, written)
+            if self._last_kept and self._last_kept[0] is written:
+                return self._last_kept[1]
+            if not (ending := await self._keep_or_fail(order, written)).cause:
+                self._last_kept = written, ending
+            return ending
         left = None
         lost = "links are not stored" if written.links else ""
         lost = "files outside the project's folder" if written.above else lost
@@ -364,7 +377,7 @@ class AttemptFiles:
         private: list[Found] = []
         try:
             secrets = secret_env.secret_forms(order)
-            sealed = await sealed_values(order, self._projects) if written.files else []
+            sealed = await sealed_values(order, self._projects) if written.files else {}
             small, large, private, withheld = await undisturbed(
                 _what_to_keep, secrets, sealed, written.files
             )
@@ -382,32 +395,48 @@ class AttemptFiles:
         code = CALL_FILES_ON_WORKER if large or private else CALL_FILES
         return Ending(left, finding=call_finding(code, written.place, named(written.names)))
 
-    async def _keep_or_fail(self, order: RunAttempt, written: Written) -> Ending:
+    async def _keep_or_fail(
+        self,
+        order: RunAttempt,
+        written: Written,
+        with_declared: Callable[[Sequence[Found]], Awaitable[Ending]] | None = None,
+    ) -> Ending:
         """Upload the files of an unattended call at any size, since nobody fetches them from here."""
         if len(written.files) > BUNDLE_FILES_MAX:
             detail = f"it wrote more than {BUNDLE_FILES_MAX} files; put scratch files in $TMPDIR"
             return Ending(cause=CALL_FAILED, detail=detail)
         try:
-            sealed = await sealed_values(order, self._projects) if written.files else []
+            sealed = await sealed_values(order, self._projects) if written.files else {}
             small, large, private, withheld = await undisturbed(
                 _what_to_keep, secret_env.secret_forms(order), sealed, written.files
             )
-            left = await self._store_copies(order, [*small, *large], written)
+            files, code = [*small, *large], CALL_FILES
+            reasons = [remark_withheld(withheld)] if withheld else []
+            if with_declared is None:
+                ending = Ending(await self._store_copies(order, files, written))
+            else:
+                ending = await with_declared(files)
+            if private:
+                origin = await undisturbed(_origin_in, private, sealed)
+                reasons.append(remark_private(_paths(private), origin=origin))
+                if await self._left.keep(
+                    order.run, order.attempt, cwd=None, found=private, is_private=True
+                ):
+                    code = CALL_FILES_ON_WORKER
         except Exception as error:
             return self._not_stored(order.attempt, error)
         if changed := await differing(written.uploaded, written.cwd, order, self._projects):
-            return _lost_update(left, changed)
+            reasons.append(_lost_update(changed).detail)
         # A stray may be another job's, and a link holds no data.
         reported = [one for one in written.above if one.startswith(STRAY)] + written.links
-        if why := why_lost(
-            above=[one for one in written.above if one not in reported],
-            private=[*withheld, *_paths(private)],
-        ):
-            return Ending(left, cause=CALL_FAILED, detail=secret_env.masked(order, why))
-        if reported:
+        reasons.append(remark_above([one for one in written.above if one not in reported]))
+        finding = call_finding(code, written.place, named(written.names))
+        if why := secret_env.masked(order, "; ".join(filter(None, reasons))):
+            return Ending(ending.artifacts, CALL_FAILED, why, finding=finding if private else ())
+        if reported and not ending.cause:
             remark = secret_env.masked(order, remark_of_call(reported))
-            return Ending(left, detail=remark, finding=(CALL_FILES_DROPPED,))
-        return Ending(left, finding=call_finding(CALL_FILES, written.place, named(written.names)))
+            return ending._replace(detail=remark, finding=(CALL_FILES_DROPPED,))
+        return ending if with_declared else ending._replace(finding=finding)
 
     async def _store_copies(
         self, order: RunAttempt, files: Sequence[Found], written: Written
@@ -451,10 +480,17 @@ class AttemptFiles:
         self.checkpoints.forget(attempt)
         self._resume_remarks.pop(attempt, None)
         self._started_ns.pop(attempt, None)
+        self._with_inputs.pop(attempt, None)
         self._waiting.pop(attempt, None)
 
     async def _store_declared(
-        self, order: RunAttempt, workspace: Workspace, put: Store, *, is_fast: bool
+        self,
+        order: RunAttempt,
+        workspace: Workspace,
+        put: Store,
+        beside: Sequence[Found],
+        *,
+        is_fast: bool,
     ) -> Ending:
         """Store what matches, even if a required pattern matches nothing."""
         refuse_link(workspace.cwd)
@@ -469,8 +505,8 @@ class AttemptFiles:
                 left_out=astray.append,
             )
         except Incomplete as error:
-            is_kept = error.found and _keeps_after_failure(order)
-            rest = await self._store(order, error.found, self._put) if is_kept else None
+            found = sorted([*error.found, *beside]) if _keeps_after_failure(order) else []
+            rest = await self._store(order, found, self._put) if found else None
             return Ending(rest, MISSING, str(error))
         declared, unchanged = found, set[str]()
         if order.is_rank:
@@ -489,6 +525,7 @@ class AttemptFiles:
         if unwritten:
             put, is_fast = self._put, False  # as for any failed attempt
         given = sorted(unchanged) if order.is_rank else changes.given
+        found = sorted({one.path: one for one in (*beside, *found)}.values()) if beside else found
         left = await self._store(
             order, found, put, is_fast=is_fast, unchanged=given, removed=changes.removed
         )
@@ -507,6 +544,7 @@ class AttemptFiles:
         large: list[Found] = []
         private: list[Found] = []
         left_out: list[str] = []
+        origin = ""
         try:
             if workspace.copy is not None and workspace.copy.is_untouched():
                 return Ending()
@@ -522,6 +560,7 @@ class AttemptFiles:
             found, large, private, withheld = await asyncio.to_thread(
                 _what_to_keep, secret_env.secret_forms(order), sealed, changed
             )
+            origin = await undisturbed(_origin_in, private, sealed) if private else ""
             if withheld:
                 say(remark_withheld(withheld))
             left = await self._store(order, found, self._put) if found else None
@@ -539,6 +578,8 @@ class AttemptFiles:
             why = "too large or too private" if private else "too large"
             return Ending(left, detail=f"{why} to keep without --out: {named(here)}")
         if here and await self._keep_here(order, workspace, large, private, say):
+            if private:
+                say(remark_private(_paths(private), origin=origin))
             names = [*here, *_paths(found)]
             return Ending(left, detail=left_behind(names), finding=(LEFT_FILES, ON_WORKER))
         detail = left_behind(_paths(found))
@@ -561,8 +602,6 @@ class AttemptFiles:
                 if large:
                     why = "too large to store without --out"
                     say(f"{why}, so kept on the worker for an hour: {named(_top_names(large))}")
-                if private:
-                    say(remark_private(_paths(private)))
                 return True
             say(f"too large to keep without --out: {names}")
         except OSError as error:
@@ -719,6 +758,12 @@ def not_kept(written: Written, why: str) -> Finding:
     return call_finding(CALL_FILES_LOST, written.place, f"{named(written.names)} (not kept: {why})")
 
 
+def _origin_in(private: Sequence[Found], sealed: Mapping[bytes, str]) -> str:
+    """Name what makes the smallest of these files private. Blocks."""
+    file = min(private, key=lambda one: one.size)
+    return next((origin for form, origin in sealed.items() if _has_secret(file, [form])), "")
+
+
 def _has_secret(file: Found, hidden: list[bytes]) -> bool:
     if not (hidden and file.size) or file.is_folder:
         return False
@@ -729,21 +774,25 @@ def _has_secret(file: Found, hidden: list[bytes]) -> bool:
         return True
 
 
-def _written_in(workspace: Workspace, attempt: int) -> Written | None:
+def _written_in(
+    workspace: Workspace, order: RunAttempt, start: Mapping[str, Entry] | None
+) -> Written | None:
     above = workspace.strays or names_above(workspace)
-    if workspace.copy is not None and workspace.copy.is_untouched() and not above:
+    is_untouched = workspace.copy is not None and workspace.copy.is_untouched() and not above
+    if is_untouched or workspace.mtimes is None:
         return None
     refuse_link(workspace.cwd)
-    return CallFolder(workspace.cwd, events=None, attempt=attempt).written_in(workspace)
+    folder = CallFolder(workspace.cwd, events=None, attempt=order.attempt)
+    return folder.written_in(workspace, start=start, declared=order.spec.artifacts_out)
 
 
-def _lost_update(left: Manifest | None, names: Sequence[str]) -> Ending:
+def _lost_update(names: Sequence[str]) -> Ending:
     """A retry would lose the update again, and repeat the call's other effects."""
     detail = (
         f"it changed {named(names)} only in its own copy of the project; keep such data outside "
         "the project, or declare it in artifacts.out"
     )
-    return Ending(left, cause=CALL_FAILED, detail=detail)
+    return Ending(cause=CALL_FAILED, detail=detail)
 
 
 def _keeps_call_files(order: RunAttempt) -> bool:
@@ -751,7 +800,7 @@ def _keeps_call_files(order: RunAttempt) -> bool:
 
 
 def _what_to_keep(
-    secrets: list[bytes], sealed: list[bytes], changed: Iterable[Found]
+    secrets: list[bytes], sealed: Iterable[bytes], changed: Iterable[Found]
 ) -> tuple[list[Found], list[Found], list[Found], list[str]]:
     """Choose among undeclared files. Blocks.
 
@@ -759,11 +808,11 @@ def _what_to_keep(
     that contain one of `sealed`, and the paths of those that contain one of `secrets`.
     """
     groups: dict[str, list[Found]] = {}
-    private, withheld = [], []
+    private, withheld, forms = [], [], list(sealed)
     for one in islice(changed, BUNDLE_FILES_MAX):
         if _has_secret(one, secrets):
             withheld.append(one.path)
-        elif _has_secret(one, sealed):
+        elif _has_secret(one, forms):
             private.append(one)
         else:
             groups.setdefault(one.path.partition("/")[0], []).append(one)

@@ -7,7 +7,7 @@ import os
 import stat
 import time
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -23,6 +23,7 @@ from titan.files.inotify import FolderEvents
 from titan.files.mappings import stamp_next_write
 from titan.project import import_roots
 from titan.spec.file_names import to_name, to_text
+from titan.spec.globs import first_match
 from titan.wire.attempt_details import CALL_CHANGES_FILE, CallChanges, CallPlace
 
 ABOVE: Final = "../"
@@ -169,8 +170,29 @@ class CallFolder:
             self._of_failed[job] = changed
         return self._written(self._lasting(changed), above=strays)
 
-    def written_in(self, workspace: Workspace) -> Written | None:
-        """How it differs from what the workspace was given. For a call whose own process has ended."""
+    def unreported_files(self) -> set[str]:
+        """The changed files and links that nobody has taken."""
+        self._refresh()
+        entries = ((name, self._entry(name)) for name in self._unreported)
+        return {name for name, one in entries if one and not stat.S_ISDIR(one.mode)}
+
+    def take_files(self, names: set[str], *, strays: Sequence[str] = ()) -> Written | None:
+        """Take the changes to these files, and leave the other files to their calls."""
+        files = self.unreported_files()
+        self._unreported = {name: self._unreported[name] for name in files - names}
+        return self._written(files & names, above=strays)
+
+    def written_in(
+        self,
+        workspace: Workspace,
+        *,
+        start: Mapping[str, Entry] | None = None,
+        declared: Sequence[str] = (),
+    ) -> Written | None:
+        """How it differs from what the workspace was given, for a call whose own process has ended.
+
+        `start`: its entries once the inputs were placed. Paths that `declared` selects are left out.
+        """
         before, entries = workspace.mtimes or {}, self.changes.entries
         self.changes.keeps_bytecode = COMPILES_FILE_NAME in self._above.entries
         given = workspace.project.items if workspace.project else {}
@@ -185,7 +207,13 @@ class CallFolder:
         ]
         deleted = given.keys() - entries.keys() - self._own
         above = [*names_above(workspace), *workspace.strays]
-        written = self._written([*changed, *deleted], above=above)
+        names = (
+            name
+            for name in (*changed, *deleted)
+            if first_match(declared, to_text(name)) is None
+            and (start is None or _version(start.get(name)) != _version(entries.get(name)))
+        )
+        written = self._written(names, above=above)
         return written and written.seen_from(workspace)
 
     def _refresh(self) -> None:
@@ -245,6 +273,10 @@ class CallFolder:
         self._place = self._place._replace(turn=self._place.turn + 1)
         changes = CallChanges(tuple(deleted), tuple(sorted(folders)))
         return Written(files, changes, links, self._place, self.changes.mapped(), outside)
+
+
+def _version(entry: Entry | None) -> tuple[int, int] | None:
+    return entry and (entry.size, entry.mtime_ns)
 
 
 def is_code(name: str) -> bool:

@@ -28,6 +28,7 @@ from titan.exec.lru import Lru
 from titan.files.fileset import Found
 from titan.limits import (
     CHUNK_BYTES,
+    LEFT_BEHIND_BYTES_MAX,
     LEFT_ON_WORKER_BYTES_MAX,
     LEFT_ON_WORKER_JOBS_MAX,
     LEFT_ON_WORKER_S,
@@ -158,7 +159,11 @@ def _move(cwd: Path | None, folder: Path, found: Sequence[Found], *, is_private:
 
 
 def _link(file: Found, target: Path) -> None:
+    """A later call can write through a link, so a small file is copied."""
     top = workspace_of(file)
+    if file.size <= LEFT_BEHIND_BYTES_MAX:
+        copy_file(file.source, target, top=top, bytes_max=file.size)
+        return
     try:
         with pinned(file.source.parent, top=top) as folder:
             os.link(file.source.name, target, src_dir_fd=folder, follow_symlinks=False)

@@ -1,18 +1,14 @@
-"""What a job's sealed variables and files hold: credentials, and values that make a file private.
+"""The credentials in a job's sealed variables and files, and what makes a file private.
 
-Only a short setting is likely to be in an undeclared file by chance. Sealed files are read from the
-bundle, because the job may have changed its copies.
+Sealed files are read from the bundle, because the job may have changed its copies.
 """
 
 from __future__ import annotations
 
-import io
 import json
 import re
-from collections.abc import Iterable, Iterator
 from itertools import chain
 from typing import Final
-from urllib.parse import unquote
 
 from msgspec.structs import replace
 
@@ -22,8 +18,7 @@ from titan.spec.sealed_credentials import credentials_in
 from titan.wire.in_threads import undisturbed
 from titan.wire.messages import RunAttempt
 
-_KEY: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9+/_-]{31,}")  # a token, or a line of a PEM file
-_URL_PASSWORD: Final = re.compile(r"://[^\s:/]*:([^\s/]+)@")
+_SETTING: Final = re.compile(r"""(?:export)?[\s"']*([\w.-]+)["' ]*[=:]""")
 
 
 def with_credentials(order: RunAttempt, files: dict[str, tuple[str, ...]]) -> RunAttempt:
@@ -48,28 +43,32 @@ async def file_credentials(order: RunAttempt, projects: Projects) -> dict[str, t
     return project.credentials[order.sealing_keys]
 
 
-async def sealed_values(order: RunAttempt, projects: Projects) -> list[bytes]:
-    """Return what makes an undeclared file private."""
-    values = {order.spec.env[name] for name in order.sealed_names}
+async def sealed_values(order: RunAttempt, projects: Projects) -> dict[bytes, str]:
+    """Return what makes an undeclared file private, with its origin: credentials, and whole files."""
+    texts: dict[str, str] = {}
     if order.sealing_keys:
         project = await projects.get(order.bundle, order.bundle_times)
         names = [name for name, item in project.items.items() if item.is_sealed]
         async with projects.contents(project, names, keys=order.sealing_keys) as read:
-            values |= await undisturbed(lambda: {it for _, one in read() for it in _values(one)})
-    passwords = {it for one in values for it in _URL_PASSWORD.findall(one)}
-    values |= {*passwords, *map(unquote, passwords)}
-    long = (one for one in map(str.strip, values) if len(one) >= SEALED_VALUE_CHARS_MIN)
-    forms = {form for one in (*long, *order.credentials) for form in (one, json.dumps(one)[1:-1])}
-    return [one.encode(errors="surrogateescape") for one in forms]
+            contents = await undisturbed(lambda: [(name, b"".join(one)) for name, one in read()])
+        texts = {name: one.decode(errors="surrogateescape").strip() for name, one in contents}
+    return await undisturbed(_with_origins, order, texts)
 
 
-def _values(chunks: Iterable[bytes | memoryview]) -> Iterator[str]:
-    from dotenv.parser import parse_stream  # slow to import
+def _with_origins(order: RunAttempt, texts: dict[str, str]) -> dict[bytes, str]:
+    variables = "\n".join(f"{name}={order.spec.env[name]}" for name in order.sealed_names)
+    found = {one: _origin(one, {"env_file": variables, **texts}) for one in order.credentials}
+    found |= {one: name for name, one in texts.items() if len(one) >= SEALED_VALUE_CHARS_MIN}
+    return {
+        form.encode(errors="surrogateescape"): origin
+        for one, origin in found.items()
+        for form in (one, json.dumps(one)[1:-1])
+    }
 
-    text = b"".join(chunks).decode(errors="surrogateescape")
-    for line in parse_stream(io.StringIO(text)):
-        if line.value is not None:
-            yield line.value
-        elif line.key or line.error:  # It is no setting, so the file is a key or a store.
-            yield text
-            yield from _KEY.findall(line.original.string.replace("\\n", "\n"))
+
+def _origin(credential: str, texts: dict[str, str]) -> str:
+    for file, text in texts.items():
+        if (at := text.find(credential)) >= 0:
+            name = _SETTING.match(text, text.rfind("\n", 0, at) + 1, at)
+            return f"{name[1]} of {file}" if name else file
+    return "a credential"

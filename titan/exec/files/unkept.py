@@ -141,13 +141,6 @@ def _is_of_dbt(name: str, *, target: PurePath) -> bool:
     return any(map(PurePath(name).is_relative_to, folders))
 
 
-def undeclared_changes(workspace: Workspace, spec: JobSpec) -> list[str]:
-    """The uploaded files that were changed or removed, and that `artifacts.out` does not select."""
-    given = workspace.project.items if workspace.project else {}
-    changed = (name for name, mtime_ns in outputs_inside(workspace).items() if mtime_ns != 0)
-    return [one for one in changed if one in given and not _is_declared(spec, one, is_file=True)]
-
-
 def _is_declared(spec: JobSpec, name: str, *, is_file: bool) -> bool:
     """A folder counts if a part of it may be."""
     path = to_text(name)
@@ -278,22 +271,12 @@ def remark_withheld(names: Sequence[str]) -> str:
     return f"files that contain a secret are not kept: {named(names)}"
 
 
-def remark_private(names: Sequence[str]) -> str:
+def remark_private(names: Sequence[str], *, origin: str) -> str:
     """About undeclared files that viewers of the run must not get."""
     return (
-        "files that contain a sealed value, such as one of .env, are kept on the worker for an "
+        f"files that contain sealed content ({origin}) are kept on the worker for an "
         f"hour, only for the author and operators: {named(names)}"
     )
-
-
-def why_lost(*, above: Sequence[str], private: Sequence[str]) -> str:
-    """Why an unattended call fails for these files; "" if there are none."""
-    if private:
-        return (
-            f"it wrote {named(private)}, which cannot be kept because of a secret or a sealed "
-            "value; put scratch files in $TMPDIR, or declare a file with a setting in artifacts.out"
-        )
-    return remark_above(above)
 
 
 def remark_above(names: Sequence[str]) -> str:

@@ -21,7 +21,7 @@ from titan.common.singletons import OVERLAPPING
 from titan.exec.functions.codec import Stopped, run_coroutine
 from titan.exec.functions.left_threads import Started
 from titan.exec.functions.overlap import OverlappingHost, _Call
-from titan.exec.functions.protocol import CallOrder, encode, stop_file
+from titan.exec.functions.protocol import CallOrder, News, encode, stop_file
 from titan.spec.call_marks import BY_VALUE
 
 
@@ -30,21 +30,30 @@ class BatchingHost(OverlappingHost):
 
     def _run(self, first: _Call) -> None:
         self._waiting: dict[_Call, object] = {}  # with what the calls of a batch must agree on
-        self._is_connected = True
+        self._is_connected, self._is_paused = True, False
         self._queue(first)
         while self._catch_up():
             head, kind = next(iter(self._waiting.items()))
             equal = [call for call, other in self._waiting.items() if other == kind]
-            if head.order.batch and not head.order.only_loads:
-                self._make_batch(equal[: head.order.batch])
-            else:
-                self._make_alone(head)
+            with self._reports.together():
+                if head.order.batch and not head.order.only_loads:
+                    self._make_batch(equal[: head.order.batch])
+                else:
+                    self._make_alone(head)
+                if ended := [one.order.attempt for one in equal if one not in self._waiting]:
+                    self._is_paused = True  # until the worker has the batch's files
+                    self._reports.send(News.BATCH_DONE, 0, encode(ended))
+
+    def _obey(self) -> None:
+        self._is_paused &= b"" not in self._received
+        super()._obey()
 
     def _catch_up(self) -> bool:
         """Obey all that the worker has sent, or wait for a call. Returns False if none can come."""
         self._obey()
         while self._is_connected:
-            if self._waiting and not select.select([self._link], [], [], 0)[0]:
+            is_ready = self._waiting and not self._is_paused
+            if is_ready and not select.select([self._link], [], [], 0)[0]:
                 return True
             if self._receive():
                 self._obey()
@@ -108,9 +117,8 @@ class BatchingHost(OverlappingHost):
             calls[0].outcome.set_exception(error)
         else:
             _hand_out(batched, returned, calls)
-        with self._reports.together():
-            for call in calls:
-                self._finish(call)
+        for call in calls:
+            self._finish(call)
 
     def _split(self, calls: list[_Call]) -> None:
         """Queue the halves as batches of their own. The function may have changed their arguments."""

@@ -123,6 +123,7 @@ def call_of(
         takes_parameters=call.takes_parameters,
         answers_http=call.takes_parameters and order.spec.program.startswith(DETACHED_PREFIX),
         batch=call.batch or 0,
+        is_unattended=is_unattended(order),
         only_loads=call.only_loads,
         returns_plain=call.returns_plain,
         inherited=call.inherited,

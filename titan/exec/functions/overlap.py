@@ -60,6 +60,8 @@ from titan.wire.log_streams import MARKS
 from titan.wire.room import make_room
 
 _PIECE_BYTES: Final = 1 << 16
+_WRITE_EVENTS: Final = frozenset(("open", "os.rename", "os.link", "os.symlink"))
+_WRITE_FLAGS: Final = os.O_WRONLY | os.O_RDWR | os.O_CREAT
 
 
 class _Reports:
@@ -223,7 +225,7 @@ class OverlappingHost(Host):
         self._loop.set_default_executor(_LoopThreads(calls_max + 32))
         self._loader = ThreadPoolExecutor(1, thread_name_prefix="titan-loader")
         self._beginning = asyncio.Lock()
-        self._has_setup = False
+        self._has_setup = self._tells_writes = False
         self._measuring = threading.Lock()
         self._inherited = contextlib.ExitStack()
 
@@ -316,9 +318,26 @@ class OverlappingHost(Host):
                 self._stop(self._running[message])
 
     def _start(self, call: _Call) -> None:
+        if call.order.is_unattended and not self._tells_writes:
+            self._tells_writes = True
+            sys.addaudithook(self._on_audit)
         self._running[call.order.attempt] = call
         call.run_coroutine = partial(self._run_on_loop, call)
         self._tasks.create_task(self._make(call), name=f"attempt {call.order.attempt}")
+
+    def _on_audit(self, event: str, args: tuple[Any, ...]) -> None:
+        """Tell the worker which call writes a file, before it can see the change."""
+        if event not in _WRITE_EVENTS or (event == "open" and not args[2] & _WRITE_FLAGS):
+            return
+        call, target = OVERLAPPING.get(), args[event != "open"]
+        if isinstance(call, _Call) and not isinstance(target, int) and os.getpid() == self._pid:
+            with contextlib.suppress(OSError, ValueError):  # The operation raises its own error.
+                folder, name = os.path.split(os.fsdecode(target))
+                path = os.path.join(os.path.realpath(folder), name)  # noqa: PTH118 - speed
+                if path.startswith(root := f"{self._root}/"):
+                    self._reports.send(
+                        News.WRITES, call.order.attempt, os.fsencode(path[len(root) :])
+                    )
 
     def _stop(self, call: _Call) -> None:
         call.is_stopped = True

@@ -104,6 +104,7 @@ class CallOrder(msgspec.Struct, array_like=True, frozen=True):
     constructor: bytes | None = None  # `CallSetup.arguments`
     head: tuple[bytes, int, int] | None = None  # as in `CallSetup`
     object: ObjectOrder | None = None
+    is_unattended: bool = False
 
     def rules_out_retry(self, error: BaseException) -> bool:
         """Whether `retry_on` lists neither the error's class nor one of its bases."""
@@ -162,6 +163,8 @@ class News(enum.IntEnum):
     ENDED = 2  # Its data is a `CallEnd`.
     CANCELLING = 3
     UNSTOPPABLE = 4  # The call runs in a thread.
+    WRITES = 5  # The call is about to write the file whose path is its data.
+    BATCH_DONE = 6  # Its data lists the calls. The next batch waits for `SPARE_ANSWER`.
 
 
 class Report(msgspec.Struct, array_like=True, frozen=True):

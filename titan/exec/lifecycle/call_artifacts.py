@@ -21,6 +21,7 @@ from titan.exec.core_events import ProcessEnded
 from titan.exec.files import unkept
 from titan.exec.files.attempts import AttemptFiles, Ending
 from titan.exec.files.call_folder import ABOVE, is_code
+from titan.exec.functions.orders import is_unattended
 from titan.exec.lifecycle.execution import Execution, Resource, Upload, Wait
 from titan.exec.lifecycle.function_process import FunctionProcess, process_of
 from titan.exec.lifecycle.processes import UNFINISHED, outcome_of, with_unkept_files
@@ -43,7 +44,7 @@ class _Exchange:
     workspace: Workspace
     inputs: Collection[str] = ()  # with their folders
     added: Collection[str] = ()  # those that the process's folder did not have
-    is_first: bool = False  # the call also runs the imports and `setup`
+    is_first: bool = False  # the files of imports and `setup` count as the call's
     is_collected: bool = False
 
 
@@ -90,12 +91,12 @@ class CallArtifacts(Resource[Execution]):
         if exchange is None or folder is None:
             return ""
         source = Tree(exchange.workspace.cwd)
-        exchange.is_first = not process.is_up
+        exchange.is_first = not (process.is_up or is_unattended(execution.order))
         exchange.added = {name for name in exchange.inputs if name not in folder.changes.entries}
         for name in exchange.inputs:
             if is_code(name) or not (name in exchange.added or source.is_folder(name)):
                 process.last_because = f"the input {readable(name)} changes the project"
-        if process.last_because and not exchange.is_first:
+        if process.last_because and process.is_up:
             return process.last_because
         process.has_call_files = True
         process.call_env[BUNDLE_VARIABLE] = ""  # Nested calls then get the folder with the inputs.

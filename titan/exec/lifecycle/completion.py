@@ -192,6 +192,8 @@ class Completion:
                 b"" if ending.cause == CALL_FAILED else end.output
             )  # it would pass for an exception
             end = replace(end, cause=ending.cause, output=output)
+        elif ending.cause == CALL_FAILED:  # Its own failure comes first, and decides on a retry.
+            end = replace(end, detail="; ".join(filter(None, (end.detail, ending.detail))))
         if ON_WORKER in ending.finding or is_of_call(ending.finding):  # also after a failure
             end = replace(end, finding=ending.finding)
         end = replace(

@@ -224,6 +224,12 @@ class FunctionProcess(Holder):
         self._outbox += frame(message)
         self._send()
 
+    def answer(self) -> None:
+        """Send the empty message, which lets a waiting process continue."""
+        if not self.is_closed:
+            self._outbox += SPARE_ANSWER
+            self._send()
+
     def ask_to_close(self, *, otherwise: Callable[[AttemptId], None]) -> bool:
         """Give a generator half of its grace to reach a `yield`. Returns False for any other call."""
         if not self._is_yielding or self.is_closed or self.execution is None:
@@ -237,8 +243,7 @@ class FunctionProcess(Holder):
         if self._closing is None:
             grace_ms = self.execution.order.spec.stop_timeout_ms or _USUAL_GRACE_MS
             self._closing = self._loop.call_later(grace_ms / 2000, give_up)
-            self._outbox += SPARE_ANSWER
-            self._send()
+            self.answer()
         return True
 
     @property
@@ -435,14 +440,12 @@ class FunctionProcess(Holder):
         if self.folder is not None:
             # What its imports and `setup` write is no result of an unattended call.
             self.folder.mark_loaded(keeps_files=self._keeps_files and not is_unattended(self.order))
-        self._outbox += SPARE_ANSWER
-        self._send()
+        self.answer()
 
     def _offer_spare(self, size: int) -> None:
         if self._lend and self.execution is not None and not self.execution.is_signalled:
             self._lend(Path(spare_file(self.stem)), size)
-        self._outbox += SPARE_ANSWER
-        self._send()
+        self.answer()
 
     def _hang_up(self) -> None:
         self.close()

@@ -7,11 +7,11 @@ calls until they end.
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -19,8 +19,8 @@ from titan.api.states import SHARED_CRASH
 from titan.errors import Unavailable
 from titan.exec.core_events import ProcessEnded
 from titan.exec.files.attempts import Ending
-from titan.exec.files.call_folder import Written
 from titan.exec.functions.orders import call_of, is_unattended
+from titan.exec.functions.protocol import CALL_FAILED
 from titan.exec.handover.records import ProcessRecord, Record
 from titan.exec.isolation.context import JobVariables
 from titan.exec.launch import secret_env
@@ -31,8 +31,12 @@ from titan.exec.lifecycle.function_process import process_of
 from titan.exec.lifecycle.idle_processes import IdleProcesses
 from titan.exec.lifecycle.shared_process import SharedProcess
 from titan.exec.logs.store import LogStore
+from titan.files.fileset import has_changed
 from titan.ids import AttemptId
-from titan.spec.file_names import to_text
+from titan.spec.file_names import readable, to_text
+from titan.spec.warm_calls import in_batches
+
+_OWN_FILES: Final = "let each call open files of its own in Python, or use $TMPDIR"
 
 
 @dataclass(kw_only=True, eq=False)
@@ -131,8 +135,7 @@ class OverlapExecutor(Resource[Execution]):
     def release(self, execution: Execution) -> None:
         """Leave the process. The last call gives it back to the pool."""
         shared = self._joined.pop(execution.key)
-        shared.members.remove(execution.key)
-        shared.accompanied.discard(execution.key)
+        shared.leave(execution.key)
         execution.function_process = execution.stop = None
         if shared.members:
             return
@@ -189,23 +192,24 @@ class OverlapExecutor(Resource[Execution]):
     def conclude(
         self, execution: Execution, end: ProcessEnded
     ) -> tuple[ProcessEnded, Upload | None]:
-        """Store a large result. Nobody knows which call wrote a file, so an unattended call keeps all
-        that are new when it ends, and any other only reports them."""
+        """Store a large result, and the files of an unattended call. Any other only reports them."""
         shared, folder = self._joined[execution.key], process_of(execution).folder
         if end.cause == "out_of_memory":
             shared.drains_because = "it ran out of memory"
             if execution.key in shared.accompanied:
                 end = replace(end, cause=SHARED_CRASH, detail=f"out of memory: {end.detail}")
-        if not execution.has_succeeded(end):
+        went_well, written = execution.has_succeeded(end), shared.written.get(execution.key)
+        has_returned = went_well or not (execution.is_signalled or process_of(execution).has_exited)
+        if folder and has_returned and is_unattended(execution.order):
+            uploaded = _changed_uploads(execution)
+            has_files = written if in_batches(shared.order.spec) else folder.unreported_files()
+            if uploaded or has_files or execution.key in shared.unclear:
+                return end, partial(self._finish_after_writes, execution, uploaded, went_well)
+        if not went_well:
             return end, None
         # Until the last call ends, a file may be another call's temporary one.
-        is_last = len(shared.members) == 1
-        if folder and is_unattended(execution.order):
-            uploaded = _changed_uploads(execution)
-            written = folder.take_written(strays=execution.workspace.strays)
-            if uploaded or written:
-                return end, partial(self._finish_after_writes, execution, uploaded, written)
-        elif is_last and folder and (names := [*execution.workspace.strays, *folder.take_names()]):
+        names = folder.take_names() if folder and len(shared.members) == 1 else []
+        if names := [*execution.workspace.strays, *names, *(written.names if written else ())]:
             end = with_dropped_files(execution, end, names)
         if execution.value is None:
             return end, None
@@ -215,26 +219,29 @@ class OverlapExecutor(Resource[Execution]):
         return end, partial(self.calls.files.finish_call, order, execution.value, digest=digest)
 
     async def _finish_after_writes(
-        self, execution: Execution, uploaded: list[str], written: Written | None
+        self, execution: Execution, uploaded: list[str], went_well: bool
     ) -> Ending:
         """Any call that ends in this process may be the one whose update is lost."""
         files, order, shared = self.calls.files, execution.order, self._joined[execution.key]
+        folder, is_batch = process_of(execution).folder, in_batches(order.spec)
+        assert folder is not None
+        written = (
+            shared.written.get(order.attempt) if is_batch else shared.take_files(execution, folder)
+        )
         if lost := await files.lost_update(order, uploaded, cwd=execution.workspace.cwd):
             shared.drains_because = "a call changed an uploaded file"
             return lost._replace(detail=f"{lost.detail}. An overlapping call may have done so")
-        while True:
-            if execution.value is not None:
-                value, digest = execution.value, execution.value_digest
-                ending = await files.finish_call(order, value, digest=digest, written=written)
-            else:
-                ending = Ending() if written is None else await files.keep_written(order, written)
-            if not ending.cause or written is None:
-                return ending
-            # Another call may have removed its temporary files meanwhile.
-            present = [one for one in written.files if os.path.lexists(one.source)]
-            if len(present) == len(written.files):
-                return ending
-            written = written._replace(files=present)
+        if went_well and execution.value is not None:
+            value, digest = execution.value, execution.value_digest
+            ending = await files.finish_call(order, value, digest=digest, written=written)
+        else:
+            ending = Ending() if written is None else await files.keep_written(order, written)
+        shared.catch_up()
+        changed = (one.path for one in written.files if has_changed(one)) if written else ()
+        if not is_batch and (name := shared.unclear.get(order.attempt) or min(changed, default="")):
+            why = f"an overlapping call may have written {readable(name)}; {_OWN_FILES}"
+            return Ending(cause=CALL_FAILED, detail=secret_env.masked(order, why))
+        return ending
 
 
 def _changed_uploads(execution: Execution) -> list[str]:

@@ -21,7 +21,7 @@ from titan.exec.core import STOP_SPREAD_MS
 from titan.exec.core_events import ProcessEnded
 from titan.exec.files import unkept
 from titan.exec.files.attempts import AttemptFiles, left_behind
-from titan.exec.functions.orders import call_of
+from titan.exec.functions.orders import call_of, is_unattended
 from titan.exec.functions.protocol import (
     CALL_FAILED,
     ENDED_MID_CALL,
@@ -370,7 +370,7 @@ def with_unkept_files(execution: Execution, end: ProcessEnded) -> ProcessEnded:
     """Name what would otherwise vanish with its folder."""
     spec, workspace = execution.order.spec, execution.workspace
     call = None if spec.artifacts_out else spec.call
-    if call is not None and call.keeps_files:
+    if (call and call.keeps_files) or (spec.artifacts_out and is_unattended(execution.order)):
         return end
     above = [one for one in unkept.names_above(workspace) if one not in execution.names_above]
     above += workspace.strays

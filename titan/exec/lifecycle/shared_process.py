@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from titan.api.states import SHARED_CRASH
 from titan.exec.core_events import ProcessEnded
 from titan.exec.files.attempts import NOT_STORED
+from titan.exec.files.call_folder import CallFolder, Written
 from titan.exec.functions.protocol import (
     DETACHED_POLL_S,
     NO_RESULT,
@@ -37,10 +38,16 @@ from titan.exec.lifecycle.calls import CallExecutor, ended_event
 from titan.exec.lifecycle.execution import Execution
 from titan.exec.lifecycle.function_process import is_valid, process_of
 from titan.ids import AttemptId
-from titan.limits import CALL_FRAME_BYTES_MAX, CALL_SHARED_OUTPUT_BYTES_MAX, OUTPUT_BYTES_MAX
+from titan.limits import (
+    BUNDLE_FILES_MAX,
+    CALL_FRAME_BYTES_MAX,
+    CALL_SHARED_OUTPUT_BYTES_MAX,
+    OUTPUT_BYTES_MAX,
+)
 from titan.spec.warm_calls import in_batches
 
 _WATCH_S: Final = 1.0
+_READS_OF_BACKLOG: Final = 16  # more than a socket holds
 _UNSTOPPED: Final = "a call could not be stopped"
 _OF_THE_PROCESS: Final = b"titan: the process of this call and others printed:\n"
 
@@ -61,6 +68,9 @@ class SharedProcess(Execution):
         self.members: set[AttemptId] = set()  # including those that wait for the process
         self.running: dict[int, RunningCall] = {}
         self.accompanied: set[int] = set()  # members that have run beside another call
+        self.opened: dict[int, set[str]] = {}  # the files that each member has opened to write
+        self.unclear: dict[int, str] = {}  # a file that a member and another one may have written
+        self.written: dict[int, Written | None] = {}  # what members keep, once that is known
         self.drains_because = ""  # it then takes no more calls, and exits after the last
         self.journal_bytes = 0  # that were read of the reports of an adopted process
         self._calls = calls
@@ -128,6 +138,10 @@ class SharedProcess(Execution):
             return
         elif report.news is News.LOADED:
             process_of(self).mark_loaded()
+        elif report.news is News.BATCH_DONE:
+            self._on_batch(msgspec.msgpack.decode(report.data, type=list[int]))
+        elif call is not None and report.news is News.WRITES:
+            self._on_write(report.attempt, os.fsdecode(report.data))
         elif call is not None and report.news is News.ENDED:
             self._on_end(call.execution, end_decoder.decode(report.data))
         elif call is not None:
@@ -190,6 +204,56 @@ class SharedProcess(Execution):
                 start = file.seek(max(shown, process.shown_bytes - OUTPUT_BYTES_MAX))
                 return _OF_THE_PROCESS + file.read(process.shown_bytes - start)
         return b""
+
+    # --- files --------------------------------------------------------------------------------
+
+    def _on_batch(self, calls: list[int]) -> None:
+        """Each call keeps the files of its batch. The next batch waits, since it could change them."""
+        process = process_of(self)
+        if process.folder and (written := process.folder.take_written()):
+            self.written = dict.fromkeys(self.running.keys() & calls, written)
+        if not self.written:
+            process.answer()
+
+    def _on_write(self, call: int, name: str) -> None:
+        if (
+            "__pycache__" in name
+            or len(own := self.opened.setdefault(call, set())) > BUNDLE_FILES_MAX
+        ):
+            return
+        own.add(name)
+        if len(writers := [one for one, names in self.opened.items() if name in names]) > 1:
+            self.unclear |= dict.fromkeys(writers, name)
+
+    def catch_up(self) -> None:
+        """Read the reports of all writes that have happened."""
+        for _ in range(_READS_OF_BACKLOG):
+            process_of(self).receive()
+
+    def take_files(self, execution: Execution, folder: CallFolder) -> Written | None:
+        """A call keeps the files that it has opened, and all of them if it was alone."""
+        key, strays = execution.key, execution.workspace.strays
+        if key not in self.written:
+            files = folder.unreported_files()
+            self.catch_up()
+            if len(self.members) > 1 or key in self.accompanied:
+                if unknown := files.difference(*self.opened.values()):
+                    self.unclear[key] = min(unknown)
+                    self.accompanied |= self.members
+                    self.drains_because = "nobody knows which call wrote a file"
+                files = self.opened.get(key, set())
+            self.written[key] = folder.take_files(files, strays=strays)
+        return self.written[key]
+
+    def leave(self, key: AttemptId) -> None:
+        """Forget a member, with the files that it has not kept."""
+        self.members.remove(key)
+        self.accompanied.discard(key)
+        self.unclear.pop(key, None)
+        if (names := self.opened.pop(key, None)) and (folder := process_of(self).folder):
+            folder.take_files(names)
+        if self.written.pop(key, None) and not self.written and in_batches(self.order.spec):
+            process_of(self).answer()
 
     # --- stops and crashes --------------------------------------------------------------------
 

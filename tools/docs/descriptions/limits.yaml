@@ -450,7 +450,7 @@ Security:
   SEALED_AT_ONCE_MAX: Sealed files of one project, or values of its `env_file`
   SEALED_CREDENTIAL_CHARS_MIN: Shortest sealed credential that is masked
   SEALED_CREDENTIALS_MAX: Sealed credentials that are masked for one job
-  SEALED_VALUE_CHARS_MIN: Shortest sealed value that makes an undeclared file private
+  SEALED_VALUE_CHARS_MIN: Shortest sealed file whose copy is private
   SECRET_NAME_CHARS_MAX: Secret name length
   SECRET_BYTES_MAX: Largest secret
   SECRET_BYTES_MIN: Smallest secret
