@@ -8,12 +8,14 @@ import pytest
 
 from tests.fsm.driver import MachineDriver, job
 from tests.fsm.logs import steps_at_most
+from titan.api.attention import GetAttention
 from titan.api.coordination import KvPut
 from titan.api.effects import CommitEffects
 from titan.api.jobs import FinishAttempt, ReleaseAttempt
 from titan.api.runs import AddJobs, CancelJob, CancelRun, RetryJob
-from titan.api.steps import COMPENSATION_ENTRY, RecordStep
+from titan.api.steps import COMPENSATION_ENTRY, DEAD_END, STOP_ENTRY, RecordStep
 from titan.api.waits import SuspendAttempt, Wait
+from titan.fsm.activity.attention import get_attention
 from titan.fsm.archive.segments import family_of
 from titan.fsm.state.model import is_ready
 from titan.limits import CLEANUP_MARGIN_MS
@@ -24,6 +26,7 @@ RELEASE = RecordStep(key="release", name="release", work="m.f", cleans_up=True)
 BEGIN = RecordStep(
     key="", name="", work="", history={COMPENSATION_ENTRY + "release": b"?"}, cleans_up=True
 )
+STOP = RecordStep(key="", name="", work="", history={STOP_ENTRY + "release": b""}, cleans_up=True)
 SUSPEND = SuspendAttempt(waits=(Wait(signal="go"),))
 
 
@@ -132,3 +135,57 @@ def test_any_graph_stays_sound_around_its_woken_tasks(budget):
                 machine.settle()
                 assert task.state == "CANCELLED", seed
         assert machine.run(run).ended_ms, seed
+
+
+def listed(machine: MachineDriver) -> list[tuple[str, int]]:
+    items = get_attention(machine.state, GetAttention()).items
+    return sorted((item.command, item.count) for item in items)
+
+
+@pytest.mark.parametrize("is_paid", [False, True])
+def test_an_unfinished_cleanup_needs_attention_until_it_runs_again(
+    machine: MachineDriver, is_paid: bool
+) -> None:
+    run = machine.submit([job("a")])
+    machine.do(SUSPEND, attempt=renting(machine, run))
+    machine.do(CancelRun(run=run, clean_up=True))
+    attempt = machine.assign(run, "a")
+    for command in (BEGIN, RELEASE) if is_paid else (BEGIN,):
+        machine.do(command, attempt=attempt)
+    machine.do(FinishAttempt(attempt=attempt, exit_code=0))
+    assert listed(machine) == ([] if is_paid else [(f"titan rerun {run} --from a", 1)])
+    machine.do(RetryJob(run=run, job="a"))
+    assert listed(machine) == []
+
+
+def test_calls_that_have_undone_their_steps_are_not_offered_a_repair(
+    machine: MachineDriver,
+) -> None:
+    def fail(*commands: RecordStep) -> str:
+        run: str = machine.submit([job("a", retries=0)], name="book", is_detached=True)
+        attempt = renting(machine, run)
+        for command in (*commands, RecordStep(key="", name="", work="", history={DEAD_END: b"1"})):
+            machine.do(command, attempt=attempt)
+        machine.do(FinishAttempt(attempt=attempt, exit_code=1))
+        return run
+
+    _, undone, unpaid = fail(BEGIN, RELEASE), fail(BEGIN, RELEASE), fail(BEGIN)
+    assert listed(machine) == [(f"titan rerun {unpaid}", 1), (f"titan why {undone}", 2)]
+
+
+def test_a_task_that_has_turned_back_leaves_its_cancelled_calls_alone(
+    machine: MachineDriver,
+) -> None:
+    run = machine.submit([job("a")])
+    attempt = renting(machine, run)
+    machine.do(add := AddJobs(run=run, jobs=(job("call"),)), attempt=attempt)
+    machine.do(SUSPEND, attempt=attempt)
+    machine.wait(1)
+    machine.do(CancelRun(run=run, clean_up=True))
+    machine.wait(1)
+    attempt = machine.assign(run, "a")
+    machine.do(STOP, attempt=attempt)
+    machine.do(FinishAttempt(attempt=attempt, exit_code=1))
+    machine.do(RetryJob(run=run, job="a"))
+    machine.do(add, attempt=machine.assign(run, "a"))
+    assert machine.job(run, "call").state == "CANCELLED"

@@ -262,6 +262,7 @@ class Since:
     LARGE_INPUTS: Final = (
         13  # a run's parameters and the names of a call's inputs can exceed 64 KiB
     )
+    RERUN_CLEANUPS: Final = 13  # a task that has begun its cleanup repeats no cancelled call
 
 
 # The cluster versions that changed what a declaration means, such as the quoting of expressions.

@@ -44,7 +44,7 @@ from titan.fsm.state.model import Job, Run, State
 from titan.fsm.state.records import DETACHED_WORDS, HEALTHY, OPEN, Schedule, Service
 from titan.fsm.state.triggers import Trigger
 from titan.fsm.state.watched import read_only
-from titan.fsm.tasks.cleanups import instead_of_rerun, is_dead_end
+from titan.fsm.tasks.cleanups import instead_of_rerun, is_dead_end, owes, unfinished
 from titan.fsm.triggers import views as triggers
 from titan.fsm.volumes import views as volumes
 from titan.ids import DEFAULT_NAMESPACE, JobId, RunId
@@ -125,6 +125,7 @@ def attention(
         # These begin with an entry, whose handler tells the channels.
         _approvals(live),
         _failures(state, runs, now_ms=now_ms, calls=failed_calls or {}),
+        _cleanups(runs),
         starters,
         more,
     )
@@ -147,7 +148,8 @@ def attention(
 
 def may_need_attention(run: Run) -> bool:
     """Whether the run can cause or resolve an item. The many that only wait or run cannot."""
-    return bool(run.state in _DECIDED or run.gates or run.unpaid or run.services or run.rollout)
+    is_decided = run.state in _DECIDED or (run.inputs and run.inputs.woken)
+    return bool(is_decided or run.gates or run.unpaid or run.services or run.rollout)
 
 
 def _candidates(state: State, among: Iterable[Run] | None) -> list[Run]:
@@ -369,15 +371,43 @@ def _failures(
 ) -> Iterator[Finding]:
     archived = dict(calls)
     for runs in open_failures(state, now_ms=now_ms, among=among):
-        run = runs[0]
-        job = None if run.ended_ms else first_failed_job(run)
-        since_ms = run.ended_ms or (job.ended_ms if job else run.created_ms)
-        group = archived.pop((run.namespace, run.name), None) if run.is_detached else None
-        describe = partial(_failure, runs, count=max(len(runs), group.count if group else 0))
-        yield Finding(AttentionKind.FAILURE, run.namespace, since_ms, describe)
+        group = (
+            archived.pop((runs[0].namespace, runs[0].name), None) if runs[0].is_detached else None
+        )
+        by_end: dict[bool, list[Run]] = defaultdict(list)
+        for run in runs:
+            by_end[run.is_detached and _must_start_over(state, run)].append(run)
+        for is_final, (run, *others) in by_end.items():
+            job = None if run.ended_ms else first_failed_job(run)
+            since_ms = run.ended_ms or (job.ended_ms if job else run.created_ms)
+            more = max(0, group.count - len(runs)) if group and is_final == min(by_end) else 0
+            describe = partial(_failure, [run, *others], count=1 + len(others) + more)
+            yield Finding(AttentionKind.FAILURE, run.namespace, since_ms, describe)
     for (namespace, name), group in archived.items():
         details = _of_task(Details(name, group.message, (), "", group.example, repeats=group.count))
         yield _known(AttentionKind.FAILURE, namespace, group.last_ms, details)
+
+
+def _cleanups(runs: list[Run]) -> Iterator[Finding]:
+    """A rerun replays the task up to its compensations, and runs those that are left.
+    Without `--from`, it would also start the other cancelled jobs."""
+    for run in runs:
+        for job in unfinished(run)[:1]:
+            details = _of_job(run, job.id, cause=job.reason, verb="rerun")
+            top = job  # A call runs again only with a caller that has ended without it.
+            while top.added and run.jobs[top.added.by].state in (JobState.CANCELLED, *FAILURES):
+                top = run.jobs[top.added.by]
+            details = details._replace(command=("rerun", run.id, "--from", top.id))
+            yield _known(AttentionKind.FAILURE, run.namespace, job.ended_ms, details)
+
+
+def _must_start_over(state: State, run: Run) -> bool:
+    """Tell whether a rerun would fail as before, and would not even finish a compensation."""
+    names = islice(state.steps.get(run.id, ()), SUMMARY_JOBS_READ_MAX)
+    failed = [job for job in map(read_only(run.jobs).__getitem__, names) if job.state in FAILURES]
+    return any(is_dead_end(state, run, job) for job in failed) and not any(
+        owes(state, run, job) for job in failed
+    )
 
 
 def _of_task(details: Details) -> Details:
@@ -405,7 +435,8 @@ def _failure(runs: list[Run], view: State, *, count: int) -> Details:
     else:
         details = _of_job(run, job.id, cause=f"{job.id}: {job.reason or 'failed'}", verb="")
     details = details._replace(subject=run.name, command=_remedy(runs, view), repeats=count)
-    return _of_task(details) if run.is_detached and count > 1 else details
+    is_repairable = run.is_detached and count > 1 and not _must_start_over(view, run)
+    return _of_task(details) if is_repairable else details
 
 
 def _remedy(runs: list[Run], view: State) -> tuple[str, ...]:
@@ -418,9 +449,7 @@ def _remedy(runs: list[Run], view: State) -> tuple[str, ...]:
     recent = (view.runs.get(event.run) for event in (trigger.events if trigger else ()))
     if newer_successes([run], among=filter(None, recent)):
         return "repair", run.id, "--dry-run"  # which names the newer run
-    names = islice(view.steps.get(run.id, ()), SUMMARY_JOBS_READ_MAX)
-    with_steps = map(read_only(run.jobs).__getitem__, names)
-    if any(job.state in FAILURES and is_dead_end(view, run, job) for job in with_steps):
+    if _must_start_over(view, run):
         return "why", run.id  # which explains that it has to start over
     for job in islice(read_only(run.jobs).values(), SUMMARY_JOBS_READ_MAX):
         # The cause may be in a call below the task that fails the run.

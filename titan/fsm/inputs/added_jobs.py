@@ -5,8 +5,9 @@ task has completed since, which people then run anew.
 
 from __future__ import annotations
 
+import functools
 import hashlib
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Final, NamedTuple
 
 import msgspec
@@ -66,6 +67,7 @@ def look_up(state: State, run: Run, specs: Sequence[JobSpec], at: Stamp) -> Aske
     left: list[JobSpec] = []
     again: list[JobId] = []
     replacing: list[JobSpec] = []
+    runs_again = _rule_of_reruns(state, run, run.jobs[attempt.job])
     for spec in specs:
         job = run.jobs.get(spec.id)
         added = None if job is None else job.added
@@ -92,7 +94,7 @@ def look_up(state: State, run: Run, specs: Sequence[JobSpec], at: Stamp) -> Aske
                     " declared differently; give this one another name"
                 )
                 return Rejected("duplicate_job", why)
-            elif _is_stale(run, job, attempt.job) or _runs_again(run, job, run.jobs[attempt.job]):
+            elif runs_again(job):
                 again.append(job.id)
                 is_redeclared = is_call and not (is_same and decode_spec(job).call == spec.call)
                 if is_redeclared or _has_old_code(state, run, job, spec):
@@ -115,6 +117,7 @@ def _is_call(state: State, job: Job, spec: JobSpec) -> bool:
 
 def earlier_calls(state: State, run: Run, task: Job) -> EarlierCalls:
     """Answer `GetEarlierCalls`."""
+    is_repeated = _rule_of_reruns(state, run, task)
 
     def runs_again(job: Job) -> bool:
         if cleanups.is_woken(run, task):
@@ -123,7 +126,7 @@ def earlier_calls(state: State, run: Run, task: Job) -> EarlierCalls:
             return True
         if job.state is JobState.SKIPPED:  # with the call whose result it takes
             return not (_is_resumed_for(job, task) or _is_replayed(run, job, task))
-        return _is_stale(run, job, task.id) or _runs_again(run, job, task)
+        return is_repeated(job)
 
     def has_progress(job: Job) -> bool:
         is_resumable = not has_completed(job) and job.id in state.checkpoints.get(run.id, ())
@@ -273,6 +276,18 @@ def _has_old_code(state: State, run: Run, job: Job, spec: JobSpec) -> bool:
 def _is_stale(run: Run, job: Job, task: JobId) -> bool:
     """Return whether the job ran for other inputs than the task has now."""
     return job.state.is_over and (job.started_ms or job.ended_ms) < outdated_ms(run, task)
+
+
+def _rule_of_reruns(state: State, run: Run, task: Job) -> Callable[[Job], bool]:
+    """A task that only has its cleanup left starts no cancelled call, unless that has one left too."""
+    is_done = functools.cache(lambda: cleanups.has_turned_back(state, run, task))
+
+    def runs_again(job: Job) -> bool:
+        if job.state is JobState.CANCELLED and is_done():
+            return cleanups.owes(state, run, job)
+        return _is_stale(run, job, task.id) or _runs_again(run, job, task)
+
+    return runs_again
 
 
 def _runs_again(run: Run, job: Job, task: Job) -> bool:

@@ -12,7 +12,14 @@ from __future__ import annotations
 from typing import Final
 
 from titan.api.base import Command
-from titan.api.steps import CLEANUP_AFTER_STEPS, DEAD_END, DIVERGED, STOP_ENTRY, RecordStep
+from titan.api.steps import (
+    CLEANUP_AFTER_STEPS,
+    COMPENSATION_ENTRY,
+    DEAD_END,
+    DIVERGED,
+    STOP_ENTRY,
+    RecordStep,
+)
 from titan.errors import StateLost
 from titan.fsm.kernel import timers
 from titan.fsm.kernel.handlers import Turn
@@ -22,12 +29,14 @@ from titan.fsm.rules.retry_policy import decode_spec
 from titan.fsm.sharing.object_lines import wanted_by
 from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Attempt, Cleanup, Job, Run, State
+from titan.fsm.state.watched import read_only
 from titan.fsm.tasks.call_records import error_of
 from titan.ids import AttemptId
 from titan.limits import CLEANUP_MARGIN_MS, STOP_ASSUMED_MS
 from titan.spec.namespaces import qualified
 from titan.spec.version_gates import Since
 
+_UNFINISHED: Final = "cancelled; its cleanup did not finish"
 ONLY_CLEANUP: Final = Rejected(
     "attempt_not_live", "the job was cancelled, and can only run steps that declare undoes"
 )
@@ -72,6 +81,14 @@ def is_woken(run: Run, job: Job) -> bool:
     return run.inputs is not None and job.id in run.inputs.woken and not job.state.is_over
 
 
+def has_turned_back(state: State, run: Run, job: Job) -> bool:
+    """Return whether the job was stopped and has begun to undo its steps, so that it cannot go on."""
+    progress = progress_of(run, job) if state.version >= Since.RERUN_CLEANUPS else None
+    if progress is None or job.id in state.checkpoints.get(run.id, ()):
+        return False
+    return any(entry.startswith(STOP_ENTRY) for entry in progress.history)
+
+
 def is_dead_end(state: State, run: Run, job: Job) -> bool:
     """Return whether a rerun of the job would fail as its last attempt has, unless it starts over."""
     progress = progress_of(run, job)
@@ -103,11 +120,23 @@ def instead_of_rerun(state: State, run: Run, job: Job) -> tuple[str, ...]:
 
 def outcome(state: State, run: Run, job: Job, *, cause: str) -> str:
     """Return the reason of a woken job whose attempt has ended with this cause."""
+    if cause not in ("", "call_failed") or owes(state, run, job, kind=STOP_ENTRY):
+        return _UNFINISHED
+    progress = progress_of(run, job)
+    has_begun = progress and any(key.startswith(STOP_ENTRY) for key in progress.history)
+    return "cancelled; it has cleaned up" if has_begun else "cancelled; it ran no compensation"
+
+
+def owes(state: State, run: Run, job: Job, *, kind: str = COMPENSATION_ENTRY) -> bool:
+    """Return whether the job has begun a compensation with such an entry, and not recorded it."""
     progress, recorded = progress_of(run, job), steps_of(state, run, job)
     entries = () if progress is None else progress.history
     enclosing = {step.above for step in recorded.values()}  # The cancellation passes through them.
-    begun = [key.removeprefix(STOP_ENTRY) for key in entries if key.startswith(STOP_ENTRY)]
-    has_failed = cause not in ("", "call_failed")
-    if has_failed or any(key not in recorded and key not in enclosing for key in begun):
-        return "cancelled; its cleanup did not finish"
-    return "cancelled; it has cleaned up" if begun else "cancelled; it ran no compensation"
+    begun = (key.removeprefix(kind) for key in entries if key.startswith(kind))
+    return any(key not in recorded and key not in enclosing for key in begun)
+
+
+def unfinished(run: Run) -> list[Job]:
+    """Return the woken jobs that have ended without finishing their cleanup."""
+    woken = map(read_only(run.jobs).get, run.inputs.woken) if run.inputs else ()
+    return [job for job in woken if job is not None and job.reason == _UNFINISHED]

@@ -23,6 +23,7 @@ from titan.fsm.jobs.cuts import of_run, of_segment, with_cut
 from titan.fsm.jobs.retention import ages_in, has_own_ages, kept_longer, pipeline_of, success_age_ms
 from titan.fsm.rules.pauses import storage_key
 from titan.fsm.state.model import Run, State
+from titan.fsm.tasks.cleanups import unfinished
 from titan.ids import Digest, RunId
 from titan.master.history import index
 from titan.master.history.index import Family, Index, Where
@@ -113,7 +114,8 @@ def due_runs(state: State, *, now_ms: int) -> Iterator[Run | None]:
         if failed is None:
             failed = {one.id for each in open_failures(state, now_ms=now_ms) for one in each}
         failure = "failed call" if run.is_detached else "failure"
-        kind = "" if is_old else "revision" if run.rollout else failure * (name in failed)
+        is_open = name in failed or bool(unfinished(run))
+        kind = "" if is_old else "revision" if run.rollout else failure * is_open
         if kind := kind or "longer" * (pipeline_of(run) in longer):
             spared[kind].append((run, size))
             spared_jobs += size
