@@ -114,6 +114,7 @@ async def edit_and_save(cluster, page, file) -> None:
     await page.keyboard.insert_text("schedule: 0 0 29 2 *")
     await shown(page, ".constructor", "draft saved")
     await page.reload()
+    await shown(page, ".cm-content", "schedule: 0 0 29 2 *")
     await page.get_by_role("tab", name="files").click()
     large = {"name": "large.txt", "mimeType": "text/plain", "buffer": b"y" * 230_000}
     await page.get_by_label("Files to upload").set_input_files(large)

@@ -97,6 +97,7 @@ def _enter_new_folders() -> None:
     for variable, name in ("TITAN_CALL_FOLDER", "cwd"), ("TMPDIR", "tmp"):
         os.environ[variable] = f"{root}/{name}"
         Path(root, name).mkdir()
+    os.environ["TITAN_OUTPUT"] = f"{root}/output"  # The claims of an attempt's steps lie beside it.
     Path(root, "short").symlink_to("tmp")
     os.environ["TMPDIR"] = f"{root}/short"
     os.chdir(f"{root}/cwd")
