@@ -57,9 +57,12 @@ def test_three_lines_give_a_cluster_that_survives_the_loss_of_a_machine(lan, use
     # The same lines resume the cluster, although the token has ended.
     for machine in (b, c):
         machine.lose_power()
-    for machine, line in ((c, printed), (b, printed), (a, LINE)):
+    for machine in (a, b, c):
         machine.boot()
         lan.plug(machine)
+    by_mistake = {"root": (LINE, "ann"), "ann": (f"SUDO_USER=ann {LINE}", "root")}[user]
+    a.start(by_mistake[0], user=by_mistake[1]).shows("this machine already has a node")
+    for machine, line in ((c, printed), (b, printed), (a, LINE)):
         machine.start(line, user=user)
     assert [run["state"] for run in wait_for(a, masters=3, workers=3, user=user)["runs"]] == [
         "COMPLETED"
@@ -93,10 +96,15 @@ def test_with_an_offline_token_machines_start_in_any_order_before_their_names_re
     b.start(line).shows("waiting: no other peer answers: cannot connect to a:9090")
     first = a.start(line)
     first.shows(READY)
+    a.until("titan status | grep 'master b:9090.*has not joined'")
     lan.publish_names(machines)
     c.learn("c", "10.0.0.3")
     wait_for(c, masters=3, workers=0)
     assert "titan-join-master" not in first.text
+
+    a.run("titan cluster remove c")
+    ended = c.start("titan whoami")
+    assert (ended.wait(), "was removed from the cluster" in ended.text) == (77, True), ended.text
 
 
 def test_a_peer_without_the_token_and_a_first_peer_without_its_disk_form_no_cluster(lan):

@@ -40,6 +40,7 @@ class Holder:
     since: int = 0  # of a person: a later one of that name is somebody else
     session: int = 0  # the log index of a password login: it ends with the user's sessions
     policy: WorkerPolicy | None = None  # of a worker, from its join token
+    node: str = ""  # the master that has logged this person in: the login ends with its removal
 
     @property
     def uri(self) -> str:
@@ -48,6 +49,7 @@ class Holder:
         fields = {
             "since": self.since,
             "session": self.session,
+            "node": self.node,
             "namespaces": ",".join(policy.namespaces),
             "isolation": "required" if policy.requires_isolation else "",
         }
@@ -209,6 +211,7 @@ def holder_of(names: Iterable[tuple[str, str]]) -> Holder:
                 id=unquote(parts.path.removeprefix("/")),
                 since=int(since) if since.isdecimal() else 0,
                 session=int(session) if session.isdecimal() else 0,
+                node=query.get("node", ""),
                 policy=worker_policy(
                     query.get("namespaces", ()), requires_isolation="isolation" in query
                 ),

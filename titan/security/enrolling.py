@@ -56,6 +56,7 @@ async def enroll(
     name: str,
     hosts: Sequence[str],
     is_needed: bool = True,
+    node: str = "",
 ) -> bytes:
     """Become `name` in the cluster of the token. Answers the keys that masters share, as JSON.
 
@@ -72,7 +73,7 @@ async def enroll(
         raise distrust("token_for_other_role", given=parsed.role, role=role)
     key = certificates.new_key()
     request = Enroll(
-        token=token, id=name, request=certificates.request_for(key), hosts=tuple(hosts)
+        token=token, id=name, request=certificates.request_for(key), hosts=tuple(hosts), node=node
     )
     patience_s = PATIENCE_S if role == "master" and is_needed else 0
     answer = await _insist(masters, request, authority=parsed.authority, patience_s=patience_s)

@@ -15,13 +15,12 @@ from typing import Final
 from titan.cli import output
 from titan.cli.local import Member
 from titan.cli.servers import own_master
+from titan.cli.servers.founders import WORKERS_OF_ROOT
 from titan.cli.servers.process import Stop
 from titan.cli.servers.up import WATCH_EVERY_S, Restarts
 from titan.errors import UserError
 from titan.files.data_folders import NODE_WORKER
 
-# Jobs of other users must reach the folder of a worker that root starts, but not the master's.
-_WORKERS_OF_ROOT: Final = Path("/var/lib/titan-nodes")
 _FOR_GOOD: Final = (UserError.exit_code, os.EX_CONFIG)  # as in the worker's systemd unit
 _STOP_S: Final = 45.0  # longer than a worker drains
 
@@ -48,14 +47,14 @@ async def run_worker(
         await asyncio.sleep(WATCH_EVERY_S)
     if not (folder := data / NODE_WORKER).is_dir():
         return
-    worker_data = _WORKERS_OF_ROOT / identity.member_id if os.geteuid() == 0 else folder
+    worker_data = WORKERS_OF_ROOT / identity.member_id if os.geteuid() == 0 else folder
     log = data / f"{NODE_WORKER}.log"
     arguments = ["worker", "--beside", str(data), "--masters", ",".join(peers), *options]
     arguments += ["--data", str(worker_data), "--log-file", str(log)]
     worker = Member("the worker", arguments, log=log, env={"TITAN_TOKEN": ""})
     restarts = Restarts(now_s=time.monotonic())
     worker.start()
-    output.say(f"this node also runs jobs; its worker logs to {log}")
+    output.say(f"this node also runs jobs, in {worker_data}; its worker logs to {log}")
     try:
         while not stop.is_set():
             if worker.exit_code in _FOR_GOOD:

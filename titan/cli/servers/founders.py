@@ -11,16 +11,43 @@ from itertools import count, islice
 from pathlib import Path
 from typing import Final
 
+from titan.cli.servers import layout
 from titan.config import DEFAULT_LISTEN, HTTP_PORT, as_typed, is_loopback, split_address
 from titan.errors import UserError
+from titan.files.data_folders import NODE_WORKER
 from titan.files.lasting_folders import user_data_folder
 
+# Jobs of other users must reach the folder of a worker that root starts, but not the master's.
+WORKERS_OF_ROOT: Final = Path("/var/lib/titan-nodes")
 _RESOLVE_S: Final = 1.0
 
 
 def data_of(address: str) -> Path:
     """Return the default data directory of the founder with this address."""
     return user_data_folder() / "titan-nodes" / "-".join(map(str, split_address(address)))
+
+
+def check_no_other_node(address: str, *, peers: Sequence[str]) -> None:
+    """Raise `UserError` if a node without data or token may be a second start of one on this machine.
+
+    A forgotten sudo, or another spelling of the address, would otherwise create a second cluster.
+    """
+    if data_of(address).exists() or len(_on_this_machine(peers)) > 1:
+        return
+    homes = [data_of(address).parent]
+    if os.geteuid() == 0 and (person := os.environ.get("SUDO_USER")):
+        homes.append(Path(os.path.expanduser(f"~{person}"), ".local/share", homes[0].name))  # noqa: PTH111
+    found = [marker.parent for home in homes for marker in sorted(home.glob(f"*/{NODE_WORKER}"))]
+    found += WORKERS_OF_ROOT.glob("*") if os.geteuid() else ()
+    installed = layout.data_of("titan-node")
+    if installed.exists() and not (os.access(installed, os.R_OK) and not any(installed.iterdir())):
+        found.append(installed)
+    if found:
+        raise UserError(
+            f"this machine already has a node, with files in {found[0]}",
+            hint="start that one as before: as the same user, with the same --peers. For a second "
+            "node, give it a --data directory",
+        )
 
 
 def own_address(peers: Sequence[str], *, has_data: bool, say: Callable[[str], None]) -> str:
@@ -58,7 +85,7 @@ def _once_resolved(peers: Sequence[str], *, say: Callable[[str], None]) -> list[
             break
         problem, hint = (
             "none of --peers is an address of this machine",
-            "name this one with --listen",
+            "name this one with --listen, or join as a further machine with `titan worker`",
         )
         if not (unknown := [one for one, ips in found.items() if ips is None]):
             raise UserError(problem, hint=hint)

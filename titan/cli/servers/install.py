@@ -173,7 +173,7 @@ def _install_own_worker(words: Sequence[str], *, has_jobs: bool) -> None:
         output.say(f"{name} stays as it is")
         return
     options = ["--beside", str(given["data"]), "--masters", given["peers"]]
-    options += worker_options(slots=given["slots"], run_as=given["run_as"])
+    options += worker_options(given)
     os.environ.pop(_TOKEN, None)  # the master's
     own = {"kind": WORKER, "service": service, "options": tuple(options)}
     context.invoke(install, **context.params | own)

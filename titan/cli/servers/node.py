@@ -4,14 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import copy
+from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from titan.cli import output
 from titan.cli.log_output import LogOutput
-from titan.cli.options import duration_ms, lifeline_option, log_options, own_files_options
+from titan.cli.options import all_of, duration_ms, lifeline_option, log_options, own_files_options
 from titan.cli.paths import EXISTING_FILE
 from titan.cli.servers import founders, process, systemd_notify
 from titan.config import (
@@ -25,10 +26,18 @@ from titan.config import (
     with_port,
 )
 from titan.errors import UserError
-from titan.limits import SLOTS_PER_WORKER_MAX
 
 if TYPE_CHECKING:
     from titan.master.process.config import MasterConfig
+
+_OF_WORKER: Final = {
+    "--slots": "N",
+    "--tag": "TAG",
+    "--resource": "NAME=N",
+    "--run-as": "USER",
+    "--publish-host": "IP",
+    "--publish-ports": "A-B",
+}
 
 
 class _InMilliseconds(click.Option):
@@ -60,10 +69,8 @@ class _InMilliseconds(click.Option):
               help="The first machines of a new cluster; use the same list on each. Omit for a "
               "single master.")  # fmt: skip
 @click.option("--no-jobs", is_flag=True, help="With secure --peers, start no worker.")
-@click.option("--slots", type=click.IntRange(1, SLOTS_PER_WORKER_MAX), default=None,
-              help="Number of concurrent jobs on this node.  [default: one per available CPU]")  # fmt: skip
-@click.option("--run-as", default="", metavar="USER",
-              help="Run this node's jobs as this Unix user, as for `titan worker`.")  # fmt: skip
+@all_of([click.option(name, multiple=True, metavar=value, help="As for `titan worker`.")
+         for name, value in _OF_WORKER.items()])  # fmt: skip
 @click.option("--join", default="", metavar="H:P,…",
               help="Join a running cluster through these masters, instead of using --peers. A "
               "secure cluster also requires --token.")  # fmt: skip
@@ -117,8 +124,6 @@ def node(
     trusted_proxies: tuple[str, ...],
     peers: str,
     no_jobs: bool,
-    slots: int | None,
-    run_as: str,
     join: str,
     join_secret: str,
     data: Path | None,
@@ -138,6 +143,7 @@ def node(
     temporary: bool,
     log: LogOutput,
     die_with_parent: int,
+    **of_worker: tuple[str, ...],
 ) -> None:
     """Start a master, as in `titan node --peers a,b,c`.
 
@@ -186,12 +192,14 @@ def node(
     config.check()
     if is_found and len(members) > 1 and not (bind or config.is_node):
         founders.check_reachable(listen)
-    options = worker_options(slots=slots, run_as=run_as)
+    if config.is_node and data is None and not token:
+        founders.check_no_other_node(listen, peers=members)
+    options = worker_options(of_worker)
     has_jobs = config.is_node and not no_jobs and click.get_current_context().command is node
     if options and not has_jobs:
         raise UserError(
-            "--slots and --run-as are for a node that runs jobs, which needs secure --peers",
-            hint="give them to `titan worker`",
+            f"{options[0]} is for a node that runs jobs, which needs secure --peers",
+            hint="give it to `titan worker`",
         )
     keep_joining(config)  # now, because loading the rest of the master takes a while
     log.set_up()
@@ -208,9 +216,10 @@ def node(
     process.serve(service)
 
 
-def worker_options(*, slots: int | None, run_as: str) -> list[str]:
-    """Return the options that a node passes on to its worker."""
-    return [*["--slots", str(slots)] * bool(slots), *["--run-as", run_as] * bool(run_as)]
+def worker_options(given: Mapping[str, Any]) -> list[str]:
+    """Return those of a node's options that go to its worker, which checks their values."""
+    values = {name: given[name.removeprefix("--").replace("-", "_")] for name in _OF_WORKER}
+    return [word for name, texts in values.items() for text in texts for word in (name, text)]
 
 
 def _default_http(config: MasterConfig, *, is_found: bool) -> str:

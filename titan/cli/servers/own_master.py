@@ -86,13 +86,17 @@ def login_command(data: Path, *, peers: Sequence[str]) -> list[str]:
 
 
 def log_in(data: Path, *, peers: Sequence[str]) -> None:
-    """Give the starter an admin's login, unless there is one. It changes the effective user."""
-    host = split_address(_wait_until_joined(data).address)[0]
+    """Give the starter an admin's login, which ends with the node's removal. This changes the user."""
+    identity = _wait_until_joined(data)
+    host, node = split_address(identity.address)[0], identity.member_id
     authority = certificates.digests_of(Credentials(data / CREDENTIALS).roots)[0]
     for uid in _starters():
         with _as_user(uid) as environment:
             credentials = Credentials(login.folder_for(authority, environment=environment))
-            if _is_valid(credentials):
+            if _is_valid(credentials) and certificates.holder_in(credentials.certificate).node in (
+                "",
+                node,
+            ):
                 continue
             credentials.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         name = f"{_entry(uid).pw_name}@{host}"
@@ -104,7 +108,11 @@ def log_in(data: Path, *, peers: Sequence[str]) -> None:
             peers=peers,
         )
         with _as_user(uid):
-            asyncio.run(enroll(credentials, token, role="admin", masters=peers, name="", hosts=()))
+            asyncio.run(
+                enroll(
+                    credentials, token, role="admin", masters=peers, name="", hosts=(), node=node
+                )
+            )
             login.note_masters(credentials.folder, peers)
         output.say(f"{name} is logged in as an admin; try `titan status`")
 

@@ -30,7 +30,7 @@ from titan.master.peers.connections import Peers
 from titan.master.peers.original import rival
 from titan.spec.notify import CERTIFICATE, DISK_FULL, MASTER_DOWN, PROBLEM, STORAGE
 from titan.wire.messages import MasterInfo, OwnTrouble, Welcome
-from titan.wire.own_troubles import FILES
+from titan.wire.own_troubles import FILES, PEERS
 
 CAPTURED_WORDS: Final = (
     "has served a restored copy of this cluster and no longer obeys this one; stop one of the two "
@@ -336,6 +336,8 @@ def _of_machine(troubles: Iterable[OwnTrouble]) -> Iterator[Problem]:
             yield Problem(AttentionKind.DISK, one.about, one.what, _STORAGE, DISK_FULL)
         elif one.kind == FILES:
             yield Problem(AttentionKind.DISK, one.about, one.what, _STATUS)
+        elif one.kind == PEERS:
+            yield Problem(AttentionKind.MASTER, one.about, one.what, ("tokens", "create", "master"))
         elif one.kind == CERTIFICATE:
             yield Problem(AttentionKind.CERTIFICATE, one.about, one.what, _CA, CERTIFICATE)
         else:

@@ -309,7 +309,12 @@ class Security:
     def _warn_of_lockout(self) -> None:
         state = self._state()
         admins = [name for name, user in state.trust.users.items() if user.role == "admin"]
-        is_locked_out = bool(admins) and not any(can_log_in(state, name) for name in admins)
+        invited = {
+            token.user for token in state.trust.tokens.values() if token.expires_ms > state.now_ms
+        }
+        is_locked_out = bool(admins) and not any(
+            one in invited or can_log_in(state, one) for one in admins
+        )
         if is_locked_out and not self._is_locked_out:
             data = self._config.data_dir
             log.warning("no admin can log in; run here: titan users recover NAME --data %s", data)
@@ -572,6 +577,8 @@ class Security:
         if holder.role == "admin":  # a certificate of the company says so
             token = "" if holder.id in self._state().trust.users else admin_certificate(holder.id)
             return Principal(holder.id, ROLES["admin"], "certificate", token=token)
+        if holder.node and self.cluster.has_left(holder.node):
+            raise distrust("removed_master", id=holder.node)
         if holder.since > self._state().index:
             raise Unavailable("this master has not caught up with the login yet")
         user = self._state().trust.users.get(holder.id)
@@ -643,7 +650,7 @@ class Security:
             raise distrust(reason, holder=f"this {role}", id=name, role=role)
         if role == "client":
             since = self._state().trust.users[name].added_at
-            holder = Holder(role, name, since=since)
+            holder = Holder(role, name, since=since, node=message.node[:NAME_CHARS_MAX])
         keys = packed(self.keyring.keys) if role == "master" else b""
         log.info("%s %s has joined", role, name)
         return await self._issued(message.request, holder, hosts=message.hosts, keys=keys)

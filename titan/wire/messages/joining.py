@@ -45,6 +45,7 @@ class Enroll(Message, frozen=True, kw_only=True, tag="join.enroll"):
     id: str  # of the worker, master or person
     request: bytes
     hosts: tuple[str, ...] = ()  # at which it may be dialled
+    node: str = ""  # see `Holder`
 
     def __repr__(self) -> str:
         return f"<enroll {self.id!r}>"  # the token is for nobody's log
