@@ -16,9 +16,9 @@ from tools.docs import cli as cli_reference
 
 ROOT = Path(__file__).parents[2]
 INTERNAL = {  # Only Titan's own processes pass these to each other.
-    "node": ("--temporary", "--die-with-parent"),
-    "master": ("--temporary", "--die-with-parent"),
-    "worker": ("--temporary", "--die-with-parent", "--launch", "--launched-in"),
+    "node": ("--alone", "--temporary", "--die-with-parent"),
+    "master": ("--alone", "--temporary", "--die-with-parent"),
+    "worker": ("--beside", "--temporary", "--die-with-parent", "--launch", "--launched-in"),
     "up": ("--ready-fd",),
 }
 

@@ -62,14 +62,15 @@ def test_a_sync_uploads_a_shared_project_first_and_the_other_files_together() ->
     assert (counts[0], max(counts), len(counts)) == (1, 8, 20)
 
 
-@pytest.mark.parametrize(("listed", "mentions"), [("m2", 0), ("other", 1)])
+@pytest.mark.parametrize(("listed", "mentions"), [("m2:1", 0), ("other", 1)])
 def test_status_names_a_silent_master_that_the_leader_does_not_list(
     listed: str, mentions: int, monkeypatch, capsys
 ) -> None:
-    masters = MasterInfo(id="a", address="m1", role="leader"), MasterInfo(id="", address="m2")
-    cluster = ClusterInfo(cluster_id="c", leader="m1", masters=masters)
+    masters = MasterInfo(id="a", address="m1:1", role="leader"), MasterInfo(id="", address="m2:1")
+    cluster = ClusterInfo(cluster_id="c", leader="m1:1", masters=masters)
     attention = SimpleNamespace(items=[SimpleNamespace(subject=listed)])
     monkeypatch.setattr(ask, "look", lambda _: (attention, cluster, [], [], [], mock.Mock()))
     monkeypatch.setattr("titan.cli.monitor.jobs.print_attention", mock.Mock())
     _overview()
-    assert capsys.readouterr().out.count("m2") == mentions
+    first, _, rest = capsys.readouterr().out.partition("\n")
+    assert (first.split()[1], rest.count("m2")) == ("m1:1,m2:1:", mentions)

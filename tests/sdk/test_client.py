@@ -145,7 +145,7 @@ def test_masters_come_from_the_argument_then_the_environment_then_the_default() 
     assert first_masters(None, environment={"TITAN_PORT": "7"}) == ("127.0.0.1:7",)
     assert first_masters(None, environment={"TITAN_HOST": "::1"}) == ("[::1]:9090",)
     assert first_masters(None, environment={}) == ("127.0.0.1:9090",)
-    for bad in ("", "nonsense", "h:port"):
+    for bad in ("", "a/b", "h:port"):
         with pytest.raises(UserError):
             first_masters(bad, environment={})
 

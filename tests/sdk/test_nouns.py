@@ -37,6 +37,7 @@ PYTHON_ONLY = {
 }  # fmt: skip
 # Options without an argument: they concern the terminal, or another method has them.
 TERMINAL_ONLY = {
+    "tokens.create": {"--offline"},  # It asks no cluster.
     "": {"--masters", "--namespace", "--json", "--yes", "--follow", "--detach", "--from-file",
          "--option-file", "--password-file", "--ca-file", "--tty", "--pem", "--fingerprint"},
     "jobs.logs": {"--previous"}, "jobs.output": {"--stream"},

@@ -88,8 +88,10 @@ def plain(command: Any) -> dict[str, Any]:
 
 @pytest.mark.parametrize("is_saved", [False, True])
 def test_a_pipeline_is_the_same_command_on_every_way(
-    is_saved: bool, addresses: tuple[str, FakeCluster], tmp_path: Path, by_http: Any
+    is_saved: bool, addresses: tuple[str, FakeCluster], tmp_path: Path, by_http: Any, monkeypatch
 ) -> None:
+    # A text that comes over HTTP has no folder, by which a pipeline otherwise knows its project.
+    monkeypatch.setattr("titan.pipeline_file.loader.identity_of", lambda _: "")
     where, cluster = addresses
     file = tmp_path / "pipeline.yaml"
     file.write_text(RICH)

@@ -83,7 +83,8 @@ class World:
         )
         self.security.cluster = security.Cluster(
             routes=Here(),
-            leads=None,
+            leads=lambda: True,
+            masters=tuple,
             has_left=self.gone.__contains__,
             keys=Ring(self.security.keyring),
             catch_up=self.catch_up,

@@ -79,7 +79,8 @@ async def master(tmp_path, monkeypatch):
     )
     made.cluster = tls.Cluster(
         routes=None,
-        leads=None,
+        leads=lambda: True,
+        masters=tuple,
         has_left=lambda _: False,
         keys=Ring(made.keyring),
         catch_up=catch_up,

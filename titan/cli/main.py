@@ -97,7 +97,7 @@ SECTIONS: Final[dict[str, tuple[Entry, ...]]] = {
         Entry("up", "servers.up", "Start a local cluster."),
         Entry("down", "servers.background", "Stop a local cluster and keep its data."),
         Entry("node", "servers.node", "Start a master, as in `titan node --peers a,b,c`."),
-        Entry("master", "servers.node", "Start a master; the same as `titan node`."),
+        Entry("master", "servers.node", "Start a master; `titan node` without jobs."),
         Entry("worker", "servers.worker", "Start a worker."),
         Entry("install", "servers.install", "Install a master or worker as a systemd service."),
         Entry("login", "security.login", "Log in to a cluster that requires authentication."),

@@ -24,7 +24,7 @@ from titan.errors import TimedOut, UserError
 from titan.sdk import TitanClient
 from titan.sdk.task.context import REPLAYER_ATTEMPT
 from titan.sdk.task.holding import has_old_records
-from titan.spec.call_marks import BY_VALUE
+from titan.spec.call_marks import BY_VALUE, SECRET_COUNT_VARIABLE
 from titan.spec.durations import Duration, seconds_of
 from titan.spec.model import JobSpec
 
@@ -147,6 +147,7 @@ def _of_attempt(order: RunAttempt, client: TitanClient, *, private: Path) -> dic
         "TITAN_ATTEMPT": str(REPLAYER_ATTEMPT),
         "TITAN_ATTEMPT_NUMBER": str(order.number + 1),
         "TITAN_LEND": "1",
+        SECRET_COUNT_VARIABLE: str(len(order.spec.secrets)),
         "TITAN_OUTPUT": str(private / "output"),
         "TITAN_CHECKPOINT_DIR": str(private / "checkpoint"),
         "TMPDIR": str(private / "tmp"),

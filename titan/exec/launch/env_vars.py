@@ -23,7 +23,7 @@ from titan.exec.functions.orders import has_only_declared
 from titan.exec.host import gpus, resources, site
 from titan.exec.host.job_user import JobUser
 from titan.exec.launch import secret_env
-from titan.spec.call_marks import GROUP_VARIABLE, SERVICE_VARIABLE
+from titan.spec.call_marks import GROUP_VARIABLE, SECRET_COUNT_VARIABLE, SERVICE_VARIABLE
 from titan.wire.messages import RunAttempt
 
 _INHERITED: Final = (
@@ -174,6 +174,7 @@ def of_attempt(
     declared = {**order.env, **order.spec.env}
     if order.spec.secrets:
         declared |= secret_env.variables(order)
+        declared[SECRET_COUNT_VARIABLE] = str(len(order.spec.secrets))
     own = {
         b"TITAN_RUN_ID": os.fsencode(order.run),
         b"TITAN_JOB_ID": os.fsencode(order.spec.id),

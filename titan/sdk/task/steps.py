@@ -304,7 +304,7 @@ class Steps:
         """Return the step, with its value if an earlier attempt has left it."""
         if (order := current_order()) is not None:
             await order.load(self._cluster)  # `name` must not block the client's loop
-        if name_of(unwrapped(work)) != WAIT_WORK:
+        if _has_secrets():
             await self.secrets()
         return await self.recall(self.prepare(self.name(name, work, args, kwargs)))
 
@@ -317,8 +317,8 @@ class Steps:
         given = to_labels()((name, *call) if key is NO_KEY else (name, (), {KEYED: key}))
         above, part = "" if around is None else around.key, part_here()
         function, order, data = name_of(unwrapped(work)), current_order(), given
-        if function != WAIT_WORK:
-            data = (self._known_secrets() or blocking(self.secrets)).to_names(given)
+        if _has_secrets():
+            data = (self._secrets or blocking(self.secrets)).to_names(given)
         same = (walk := DataWalk()).content((above, part, data)).hex()[:_KEY_CHARS]
         equals = self._equal_steps if order is None else order.equal_steps
         try:
@@ -585,6 +585,10 @@ class Steps:
         if isinstance(found, WithFiles):
             return moved(_decoded(found.result, doing)), found
         return moved(found), None
+
+
+def _has_secrets() -> bool:
+    return os.environ.get(SECRET_COUNT_VARIABLE, "0") != "0"
 
 
 def _is_interchangeable(work: object, *, is_data: bool) -> bool:

@@ -80,7 +80,7 @@ Internal:
   TITAN_CALL_LOADED_NS: When a function process finished its imports and setup.
   TITAN_CALL_STARTED_NS: When its current call started.
   TITAN_CALL_GIVEN: File that lists the paths of its project.
-  TITAN_CALL_SECRET_COUNT: Number of a function process's variables that hold secrets.
+  TITAN_CALL_SECRET_COUNT: Number of a job's variables that hold secrets.
   TITAN_SEALED: Names the sealed variables and files of a job that has credentials in them.
   TITAN_CALL_LOGS: Location of the result files of a function process.
   TITAN_CALL_SOCKET: Where a function process in a sandbox or container reaches its worker.
