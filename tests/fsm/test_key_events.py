@@ -12,6 +12,7 @@ from titan.api.pipelines import SavePipeline, SubmitSaved
 from titan.api.runs import CancelRun
 from titan.api.triggers import SetTriggers
 from titan.fsm.kernel import trigger_outbox
+from titan.fsm.triggers.views import problem_of
 from titan.ids import RunId
 from titan.limits import KV_VALUE_BYTES_MAX
 from titan.master.duties.event_triggers import command_for
@@ -157,3 +158,22 @@ def test_version_12_refuses_large_parameters():
     run = RunId("r-" + "1" * 20)
     command = SubmitSaved(run=run, name="p", parameters={"got": "x" * 70_000})
     assert machine.refuse(command) == "too_large"
+
+
+@pytest.mark.parametrize("when", ["", "event.value > 0"])
+def test_a_write_without_a_run_needs_attention_until_the_next_deploy(when):
+    machine = listen(MachineDriver(), wanted=Input("int", required=True))
+    spec = msgspec.structs.replace(machine.state.triggers["p.x"].spec, when=when)
+    machine.do(deploy := SetTriggers(pipeline="p", triggers={"x": spec}))
+
+    def problem_after(*writes):
+        machine.wait(10)
+        for write in writes:
+            machine.do(write)
+        for command in commands(machine):
+            machine.do(command)
+        return problem_of(machine.state.triggers["p.x"])
+
+    assert problem_after(KvPut(key="k", value=b"1"), KvDelete(key="k")) == ""
+    assert "key k" in problem_after(KvPut(key="k", value=b"A-1"), KvPut(key="k", value=b"2"))
+    assert problem_after(deploy, KvPut(key="k", value=b"3")) == ""

@@ -16,6 +16,8 @@ from cryptography.hazmat.primitives.serialization import (
 
 from titan.common.user_log import warn_once
 from titan.errors import LimitExceeded
+from titan.exec.launch.secret_env import credential_forms
+from titan.exec.warden.masking import Masker
 from titan.limits import SEALED_BYTES_MAX
 from titan.pipeline_file.loader import load_pipeline
 from titan.pipeline_file.service_plan import fingerprints
@@ -282,6 +284,7 @@ def test_a_script_in_a_home_gets_its_env_file_and_one_warning(
     [
         *("DB_PASSWORD_PROD", "DB_PASSWORD2", "PGPASSWORD", "passwordProd", "DB_PASS_2", "DB_PW2"),
         *("TOKEN_OF_BOT", "API_KEY_OLD", "API_KEYS", "SECRETS", "STRIPE_KEY_LIVE", "dbPassProd"),
+        *("DBPASS", "SMTPPASS", "MYSQLPWD"),
     ],
 )
 def test_a_telling_word_counts_anywhere_in_a_name(name):
@@ -294,6 +297,7 @@ def test_a_telling_word_counts_anywhere_in_a_name(name):
     [
         ("host=db.internal port=543210 user=report password={} dbname=docs", "Wint3r-Fox"),
         ("host=db.internal password={} dbname=docs", "Win&t3r;Fox"),
+        ("shop:{}@tcp(db:3306)/shop", "Gopher-Pw1"),
         ("host=db.internal password = '{}' dbname=docs", "Wint3r Fox"),
         ("host=db.internal password={}", "Wint3r-Fox"),
         ("Server=db.internal;Password={};Database=docs", "Wint3r Fox"),
@@ -307,3 +311,9 @@ def test_the_password_in_a_connection_string_is_a_credential(value, password):
     for found in (credentials_in({"DSN": value}, ()), credentials_in({}, [f'DSN="{value}"'])):
         assert password in found
         assert not any("db.internal" in one or "543210" in one for one in found)
+
+
+def test_a_credential_that_a_message_shortens_is_masked():
+    masker = Masker(list(credential_forms(("Sommer2026", "correct-horse-battery-9"))))
+    shown = masker.feed(b"{'url': 'shop:Sommer20...orrect-horse-battery-9'} or ...rse-battery-9\n")
+    assert (b"Sommer" in shown, b"battery" in shown, b"shop:" in shown) == (False, False, True)

@@ -21,13 +21,14 @@ _KEY_LINE_CHARS_MIN: Final = 32
 _KEY: Final = re.compile(r"(?i:keys?(?![a-z]))|Keys?(?![a-z])")
 _TELLING: Final = re.compile(
     r"(?i:secret|passw(or)?d|passphrase|token(?!iz)|credential|authorization|connection.?string"
-    r"|(access|account|api|private|encryption).?key|(?<![a-z])(pass|pwd?|salt)(?![a-z]))"
+    r"|(access|account|api|private|encryption).?key|((?<!by)pass|pwd|(?<![a-z])(pw|salt))(?![a-z]))"
     r"|(Pass|Pwd?|Salt)(?![a-z])"
 )
 # A name and its value, as in a `.env` file, YAML, JSON, TOML or the query of a URL.
 _NAME: Final = re.compile(r"""(?<![\w.-])([\w.-]+)["']?[ \t]*[=:][ \t]*""")
 _VALUE: Final = re.compile(r"""("(?:[^"\\]|\\.){0,8192}")|'([^']{0,8192})'|(.{0,8192})""")
 _URL_LOGIN: Final = re.compile(r"(\w{0,32}://[^\s:/]*):([^\s/]+)@")
+_GO_LOGIN: Final = re.compile(r"(?<!\w)(\w{1,64}):(\S{1,256})@(?:tcp|unix)\(")  # of MySQL
 _WORD: Final = re.compile(r"[\w+/.-]{20,}=*", re.ASCII)
 _RANDOM: Final = re.compile(r"[A-Za-z0-9]{20,}")
 
@@ -71,7 +72,7 @@ def _named_values(text: str) -> Iterator[str]:
 
 
 def _url_passwords(text: str) -> Iterator[str]:
-    for before, password in _URL_LOGIN.findall(text):
+    for before, password in (*_URL_LOGIN.findall(text), *_GO_LOGIN.findall(text)):
         if password not in before:
             yield from (password, unquote(password))
 

@@ -16,6 +16,7 @@ from urllib.parse import quote, quote_plus
 from titan.limits import SECRET_BYTES_MIN, SECRET_ESCAPED_BYTES_MAX, SECRET_LINE_BYTES_MIN
 
 _TAILS_MAX: Final = 4
+_SHOWN_CHARS: Final = range(6, 26)
 _NEVER_ESCAPED: Final = re.compile(r"[A-Za-z0-9_.-]+")
 _URL_PASSWORD: Final = re.compile(r"://[^/:@\s]*:(\S+)@")
 
@@ -41,6 +42,13 @@ def with_passwords(values: Iterable[str], *, urls: Iterable[str]) -> list[bytes]
     """As `forms_of`, and the passwords of the URLs in other texts, which are no secrets as a whole."""
     passwords = {one for text in urls if "://" in text for one in _tails(text, first=0)}
     return _longest_first(passwords.union(form.decode() for form in forms_of(values)))
+
+
+def shortened_forms(values: Iterable[str]) -> list[bytes]:
+    """Returns what remains of these values where a message, such as pydantic's, leaves out its middle."""
+    sizes = [(value, size) for value in values for size in _SHOWN_CHARS if size < len(value)]
+    heads = (f"{value[:size]}.." for value, size in sizes)  # The third dot begins the tail.
+    return _longest_first({*heads, *(f".{value[-size:]}" for value, size in sizes)})
 
 
 def blanked(data: bytes, forms: Iterable[bytes]) -> bytes:

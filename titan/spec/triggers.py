@@ -402,7 +402,10 @@ def judge(spec: TriggerSpec, event: Event) -> Verdict:
         if spec.when and not parse(spec.when, OF_EVENTS).holds(data):
             return Verdict(SKIPPED, {}, f"when: {spec.when} is false")
     except ExpressionError as error:
-        return Verdict(SKIPPED, {}, _cut(f"when: {error}"))
+        is_write = spec.on == KEY and not event.data.get(
+            "deleted"
+        )  # Other events come in many shapes.
+        return Verdict(FAILED if is_write else SKIPPED, {}, _cut(f"when: {error}"))
     try:
         fill = partial(templates.filled_in, names=OF_EVENTS, chars_max=bytes_max)
         given = spec.parameters.items()

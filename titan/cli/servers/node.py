@@ -69,7 +69,8 @@ class _InMilliseconds(click.Option):
               help="The first machines of a new cluster; use the same list on each. Omit for a "
               "single master.")  # fmt: skip
 @click.option("--no-jobs", is_flag=True, help="With secure --peers, start no worker.")
-@all_of([click.option(name, multiple=True, metavar=value, help="As for `titan worker`.")
+@all_of([click.option(name, multiple=True, metavar=value, type=int if value == "N" else str,
+                      help="As for `titan worker`.")
          for name, value in _OF_WORKER.items()])  # fmt: skip
 @click.option("--join", default="", metavar="H:P,…",
               help="Join a running cluster through these masters, instead of using --peers. A "
@@ -143,7 +144,7 @@ def node(
     temporary: bool,
     log: LogOutput,
     die_with_parent: int,
-    **of_worker: tuple[str, ...],
+    **of_worker: tuple[str | int, ...],
 ) -> None:
     """Start a master, as in `titan node --peers a,b,c`.
 
@@ -219,7 +220,7 @@ def node(
 def worker_options(given: Mapping[str, Any]) -> list[str]:
     """Return those of a node's options that go to its worker, which checks their values."""
     values = {name: given[name.removeprefix("--").replace("-", "_")] for name in _OF_WORKER}
-    return [word for name, texts in values.items() for text in texts for word in (name, text)]
+    return [word for name, texts in values.items() for text in texts for word in (name, str(text))]
 
 
 def _default_http(config: MasterConfig, *, is_found: bool) -> str:

@@ -13,10 +13,11 @@ from typing import IO, Final
 from titan.exec.attempt_errors import CannotStart
 from titan.exec.warden.masking import Masker
 from titan.limits import CHUNK_BYTES, PROJECTS_LOADED_MAX
-from titan.spec.secret_forms import forms_of
+from titan.spec.secret_forms import forms_of, shortened_forms
 from titan.spec.secrets import filled_in
 from titan.wire.messages import RunAttempt
 
+_SHORTENED_MAX: Final = 20  # Each has forty forms, for which every write to the log is searched.
 TOLD: Final = "secret_told"  # the cause of an attempt whose output holds a secret
 TOLD_DETAIL: Final = "job outputs are stored, and visible to everyone who can view the run"
 
@@ -42,7 +43,7 @@ def secret_forms(order: RunAttempt) -> list[bytes]:
 @lru_cache(maxsize=PROJECTS_LOADED_MAX)
 def credential_forms(credentials: tuple[str, ...]) -> tuple[bytes, ...]:
     """They are the same for every call of a project."""
-    return tuple(forms_of(credentials))
+    return (*forms_of(credentials), *shortened_forms(credentials[:_SHORTENED_MAX]))
 
 
 def masked(order: RunAttempt, text: str) -> str:

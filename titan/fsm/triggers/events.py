@@ -40,7 +40,7 @@ from titan.limits import (
 from titan.spec import portable
 from titan.spec.inputs import date_given
 from titan.spec.messages import msg
-from titan.spec.triggers import FAILED, FILES, PIPELINE, REJECTED, SKIPPED, STARTED, WEBHOOK
+from titan.spec.triggers import FAILED, FILES, KEY, PIPELINE, REJECTED, SKIPPED, STARTED, WEBHOOK
 from titan.spec.version_gates import Since
 
 PAUSED: Final = "the trigger is paused"
@@ -183,15 +183,25 @@ def _is_repeated(state: State, cause: Run) -> bool:
     return cause.uses_dates and any(dated.may_read_date(state, cause, one) for one in jobs)
 
 
+def has_lost_write(state: State, trigger: Trigger) -> bool:
+    """Whether a write has started no run since the trigger was set. No later write makes up for it."""
+    return _counts_writes(state, trigger) and trigger.last_error_ms > trigger.set_ms
+
+
+def _counts_writes(state: State, trigger: Trigger) -> bool:
+    return trigger.spec.on == KEY and state.version >= Since.EVERY_EVENT
+
+
 def settled(
     turn: Turn, trigger: Trigger, event: str, outcome: str, run: RunId, *, what: str, why: str
 ) -> Happened:
     """Tell the channels what became of an event."""
-    if outcome == STARTED:
+    if outcome == STARTED and not has_lost_write(turn.state, trigger):
         telling.event_started(turn, trigger, run=run)
     if outcome == FAILED:
-        _record_error(turn, trigger, why)
-        telling.event_failed(turn, trigger, why=why)
+        error = f"{what}: {why}" if _counts_writes(turn.state, trigger) else why
+        _record_error(turn, trigger, error)
+        telling.event_failed(turn, trigger, why=error)
     return Happened(
         id=event,
         at_ms=turn.at.now_ms,

@@ -32,6 +32,7 @@ from titan.spec.stores import redacted
 from titan.spec.triggers import (
     DATE,
     FAILED,
+    KEY,
     PIPELINE,
     SKIPPED,
     STARTED,
@@ -75,6 +76,8 @@ def problem_of(trigger: Trigger) -> str:
     """Why the trigger is failing: its source, or its latest attempt to start a run."""
     if trigger.problem:
         return trigger.problem.replace(trigger.spec.what, redacted(trigger.spec.what))
+    if trigger.spec.on == KEY and trigger.last_error_ms > trigger.set_ms:  # See `has_lost_write`.
+        return f"could not start a run: {trigger.last_error}; deploy it, and write that key again"
     last = next((one for one in reversed(trigger.events) if one.outcome != SKIPPED), None)
     if last is None or last.outcome != FAILED or last.at_ms < trigger.set_ms:
         return ""

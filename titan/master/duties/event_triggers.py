@@ -112,6 +112,8 @@ def command_for(state: State, trigger: Trigger, subject: str) -> TakeEvent:
     """Evaluate an event, and build the command that applies the verdict."""
     verdict = evaluate(trigger, lambda: event_of(state, trigger, subject))
     write = trigger.writes.get(subject)
+    if write is not None and write.is_deleted and _needs_value(state, trigger, verdict):
+        verdict = Verdict(SKIPPED, {}, "the key was deleted, and the run needs its value")
     return TakeEvent(
         name=trigger.name,
         revision=trigger.revision,
@@ -121,6 +123,13 @@ def command_for(state: State, trigger: Trigger, subject: str) -> TakeEvent:
         what=f"{trigger.spec.on} {write.key if write else subject}"[:NAME_CHARS_MAX],
         why=verdict.why,
     )
+
+
+def _needs_value(state: State, trigger: Trigger, verdict: Verdict) -> bool:
+    saved = state.pipelines.get(trigger.pipeline)
+    required = {name for name, one in saved.latest.inputs.items() if one.required} if saved else ()
+    lacking = (name for name, value in verdict.parameters.items() if value is None)
+    return verdict.outcome == FAILED or any(name in required for name in lacking)
 
 
 def evaluate(trigger: Trigger, read: Callable[[], Event | None]) -> Verdict:
