@@ -29,6 +29,7 @@ ONLY_VALIDATED = {
     "operate/upgrades.md": "It prints the release's version.",
     "recipes/django-tasks.md": "It needs Django 6, and so a newer Python.",
     "recipes/database-load.md": "It needs PostgreSQL.",
+    "recipes/optuna.md": "It needs the changelog's upgrade step for `wait`, as today's page has it.",
     **dict.fromkeys(
         (
             "recipes/ci.md",
