@@ -82,7 +82,7 @@ OWN_ARGUMENTS = {
     "PlanRepair": {"repair": Repair(dates="2020-01-01")},
 }
 # These need a cluster with its own authority or a join secret, and read only its trust settings.
-ABSENT_SERVICES = {"CaRotation", "JoinSecretPublisher"}
+ABSENT_SERVICES = {"CaRotation", "JoinSecretPublisher", "MasterDataGuard"}
 # The remaining passes over a table in one step, with the most lines that they take for each row.
 PER_PIPELINE = {
     # They filter or count the names.

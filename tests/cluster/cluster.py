@@ -293,3 +293,10 @@ def _serves_http(master: Member) -> bool:
     host, _, port = master.http.rpartition(":")
     with socket.socket() as probe:
         return probe.connect_ex((host, int(port))) == 0
+
+
+def without_default_cluster(folder: Path) -> dict[str, str]:
+    """Return the variables with which a command finds nobody at the default address."""
+    address, script = f"127.0.0.1:{quiet_ports(1)[0][0]}", folder / "no-default-cluster"
+    script.write_text(f"import titan.sdk.transport.discovery as d; d.DEFAULT_LISTEN = {address!r}")
+    return {forks.SCRIPT: str(script)}

@@ -16,7 +16,7 @@ from typing import Any
 import psutil
 import pytest
 
-from tests.cluster.cluster import Cluster, titan, wait_until
+from tests.cluster.cluster import Cluster, titan, wait_until, without_default_cluster
 from tests.cluster.pipelines import write_pipeline
 from titan.cli.local import LocalCluster, is_free, quiet_ports
 from titan.cli.servers.up import wait_ready
@@ -96,14 +96,12 @@ async def test_up_keeps_its_data_and_leaves_no_process_however_it_ends(tmp_path:
 
 
 async def test_run_without_a_cluster_brings_its_own(tmp_path: Path) -> None:
-    (port, _), *_ = quiet_ports(1)
     jobs = [
         {"id": "a", "command": "echo one"},
         {"id": "b", "command": "test $TITAN_JOB_ID = b", "depends_on": ["a"]},
     ]
     path = write_pipeline(tmp_path / "p.yaml", jobs)
-    # Not given on the command line: masters that somebody names and that do not answer are an error.
-    env = {"TITAN_HOST": "127.0.0.1", "TITAN_PORT": str(port)}
+    env = without_default_cluster(tmp_path)
     code, out, err = await titan("run", str(path), env=env)
     assert code == 0, err
     assert "embedded" in err
@@ -111,9 +109,8 @@ async def test_run_without_a_cluster_brings_its_own(tmp_path: Path) -> None:
 
 
 async def test_run_ends_with_the_reason_when_its_embedded_worker_dies(tmp_path: Path) -> None:
-    (port, _), *_ = quiet_ports(1)
     path = write_pipeline(tmp_path / "p.yaml", [{"id": "a", "command": "kill -9 $PPID; sleep 99"}])
-    env = {"TITAN_HOST": "127.0.0.1", "TITAN_PORT": str(port)}
+    env = without_default_cluster(tmp_path)
     code, _, err = await titan("run", str(path), env=env)
     assert code == 70, err
     assert "warden" in err

@@ -227,7 +227,9 @@ async def test_a_cached_task_never_has_the_result_of_other_parameters(client, pr
 
 
 async def test_a_graph_and_a_local_task_are_saved_with_what_they_hold(client, monkeypatch):
-    monkeypatch.setattr("titan.sdk.calls.layout_for", lambda *_, **__: None)  # not this repository
+    monkeypatch.setattr(
+        "titan.sdk.graph.project_layout.layout_for", lambda *_, **__: None
+    )  # not this repository
 
     @task(serializer="cloudpickle")
     def size(data: bytes = b"", extra: int = 0) -> int:

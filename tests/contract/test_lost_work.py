@@ -11,9 +11,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from tests.cluster.cluster import Cluster, titan
+from tests.cluster.cluster import Cluster, titan, without_default_cluster
 from tests.contract.programs import PYPROJECT, run_main, write_files
-from titan.cli.local import quiet_ports
 from titan.sdk import TitanJob, task
 
 pytestmark = pytest.mark.cluster
@@ -435,8 +434,7 @@ jobs:
 """
     detaching = "from titan.sdk import task; task(abs, detach=True).submit(1)"
     write_files(project := tmp_path / "project", {"counter.yaml": counter, "remind.py": detaching})
-    (port, _), *_ = quiet_ports(1)
-    env = {"TITAN_HOST": "127.0.0.1", "TITAN_PORT": str(port), "XDG_DATA_HOME": str(tmp_path)}
+    env = without_default_cluster(tmp_path) | {"XDG_DATA_HOME": str(tmp_path)}
     for _ in range(2):
         code, _, said = await titan("run", str(project / "counter.yaml"), env=env)
         assert code == 0, said

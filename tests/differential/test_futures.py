@@ -382,7 +382,7 @@ def test_the_cache_goes_by_the_part_of_a_future_that_a_call_takes(cluster):
 
 
 def test_a_saved_task_has_its_result_without_those_of_its_calls(cluster, monkeypatch):
-    monkeypatch.setattr("titan.sdk.calls.layout_for", lambda *_, **__: None)
+    monkeypatch.setattr("titan.sdk.graph.project_layout.layout_for", lambda *_, **__: None)
     cluster.pipelines.set("sum", task(id="sum")(lambda: (task(abs).submit(-1), 2)))
     assert cluster.pipelines.run("sum").results() == {"sum": (1, 2)}
 

@@ -116,7 +116,7 @@ def interpose(loop: SimLoop, *, seed: int, executions: Executions) -> None:
     titan.exec.services.ports.is_free = lambda _port: True
     titan.exec.services.usage._measure = lambda _pid: (0.0, 0)
     titan.exec.app.ProxyClient = titan.exec.proxy.addresses.ProxyClient = SimProxy
-    titan.exec.proxy.addresses.reachable_host = lambda advertised, _: advertised
+    titan.exec.proxy.addresses.reachable_host = lambda advertised, *_: advertised
     titan.exec.app.inherit = SimWarden.inherit
     titan.exec.handover.wardens.InheritedWarden = SimWarden.attach
     titan.exec.handover.wardens.listen = contextlib.nullcontext

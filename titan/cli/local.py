@@ -202,7 +202,9 @@ class LocalCluster:
         home = self.data / name
         address, http = f"127.0.0.1:{port}", f"127.0.0.1:{http_port}"
         arguments = ["node", "--listen", address, "--http", http, "--data", str(home)]
-        arguments += ["--peers", ",".join(self.addresses), *self._log_options(name)]
+        if len(self.addresses) > 1:
+            arguments += ["--peers", ",".join(self.addresses)]
+        arguments += self._log_options(name)
         member = Member(name, arguments, log=self._log(name), address=address)
         member.http = http
         return member

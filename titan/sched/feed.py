@@ -6,6 +6,7 @@ Never chooses a worker. `occupancy.py` does the same for the fleet.
 from __future__ import annotations
 
 from collections.abc import Container
+from operator import attrgetter
 
 from titan import limits
 from titan.api.states import JobState
@@ -89,8 +90,8 @@ class Feed:
         self.has_policies = any(is_selective(one) for one in state.workers.values()) or any(
             pool.policy is not None or pool.admins_only for pool in state.pools.values()
         )
-        self._asks_for_admins = any(one.admins_only for one in state.workers.values()) or any(
-            pool.admins_only for pool in state.pools.values()
+        self._asks_for_admins = any(
+            map(attrgetter("admins_only"), (*state.workers.values(), *state.pools.values()))
         )
         self.time_needs = TimeNeeds(state, estimates)
         self.uncharged: list[WorkerId] = []  # whose attempts are not in the accounts yet
