@@ -104,6 +104,7 @@ class Waiting:
             self.stopping is not None and not is_sleep
         ):  # Nothing records that such a wait has ended.
             self._until_s = min(self._until_s, time.monotonic() + CATCH_UP_WAIT_S)
+            self.may_suspend = False  # Each resumption would begin that time anew.
         if self._lender is not None:
             self._lender.begin(self)
         try:
