@@ -95,7 +95,7 @@ def suspend(ledger):
 
 
 def move_while_suspended(client, folder, tag):
-    """Begin on one worker, and end on the other."""
+    """Begin on one worker, and end on the new one, because the old one cannot read new records."""
     workers = {name: one.id for one in client.workers.list() for name in one.capabilities}
     ledger = folder / tag
     client.workers.cordon(workers[OTHER[tag]])
@@ -104,11 +104,11 @@ def move_while_suspended(client, folder, tag):
     while not (ledger.exists() and "waits" in ledger.read_text() and is_suspended(client, run)):
         assert not future.done(), future.result()
         time.sleep(0.1)
-    client.workers.cordon(workers[tag])
-    client.workers.uncordon(workers[OTHER[tag]])
+    client.workers.cordon(workers["OLD"])
+    client.workers.uncordon(workers["NEW"])
     client.runs.signal(run, "go")
     found = future.result()
-    client.workers.uncordon(workers[tag])
+    client.workers.uncordon(workers["OLD"])
     return [found, ledger.read_text().splitlines()]
 
 

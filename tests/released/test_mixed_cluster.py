@@ -54,7 +54,7 @@ def expected(here, there):
         "detached": [there],
         "raised": "KeyError('k')",
         "returned": ["a", {"concurrency": 8}],
-        "suspended": [[here, here, there], ["first", "call leaf", "waits", "second"]],
+        "suspended": [[here, here, NEW], ["first", "call leaf", "waits", "second"]],
     }
 
 
