@@ -173,8 +173,7 @@ class Balancer:
         return [endpoint for route in self._routes.values() for endpoint in route.endpoints]
 
     def _by_preference(self, endpoints: Sequence[ServiceEndpoint]) -> Sequence[ServiceEndpoint]:
-        if self._beacons.ended:
-            endpoints = [one for one in endpoints if one not in self._beacons.ended]
+        endpoints = [endpoint for endpoint in endpoints if not self._beacons.has_ended(endpoint)]
         if len(endpoints) == 1:
             return endpoints
         since_s = time.monotonic() - _AVOID_S

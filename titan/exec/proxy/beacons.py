@@ -25,7 +25,7 @@ class Beacons:
     """Follows the beacons of the routed endpoints. `connect` raises `OSError`."""
 
     def __init__(self, connect: Callable[[str], Awaitable[SocketType]]) -> None:
-        self.ended: set[ServiceEndpoint] = set()
+        self._ended: set[ServiceEndpoint] = set()
         self._connect = connect
         self._tasks: dict[ServiceEndpoint, asyncio.Task[None]] = {}
         self._polls: dict[ServiceEndpoint, select.poll] = {}
@@ -35,15 +35,15 @@ class Beacons:
         for one in self._tasks.keys() - endpoints:
             self._tasks.pop(one).cancel()
             self._polls.pop(one, None)
-            self.ended.discard(one)
+            self._ended.discard(one)
         for one in endpoints:
             if one.beacon and one not in self._tasks:
                 self._tasks[one] = asyncio.create_task(self._follow(one), name="beacon")
 
     def has_ended(self, endpoint: ServiceEndpoint) -> bool:
-        """Unlike `ended`, it includes a reset that the event loop has yet to see."""
+        """This includes a reset that the event loop has yet to see."""
         poll = self._polls.get(endpoint)
-        return endpoint in self.ended if poll is None else bool(poll.poll(0))
+        return endpoint in self._ended if poll is None else bool(poll.poll(0))
 
     async def close(self) -> None:
         tasks = list(self._tasks.values())
@@ -60,15 +60,15 @@ class Beacons:
                     link = await self._connect(join_address(host, endpoint.beacon))
             except OSError as error:
                 is_closed = is_reachable and isinstance(error, ConnectionRefusedError)
-                (self.ended.add if is_closed else self.ended.discard)(endpoint)
+                (self._ended.add if is_closed else self._ended.discard)(endpoint)
             else:
                 is_reachable = True
-                self.ended.discard(endpoint)
+                self._ended.discard(endpoint)
                 self._polls[endpoint] = poll = select.poll()
                 poll.register(link, select.POLLIN)
                 with contextlib.closing(link):
                     await _until_readable(link)
-                self.ended.add(endpoint)
+                self._ended.add(endpoint)
                 del self._polls[endpoint]
             await asyncio.sleep(_RETRY_S)
 
