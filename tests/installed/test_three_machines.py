@@ -1,6 +1,7 @@
 """`titan node --peers a,b,c` on machines that know nothing else, as their users would type it."""
 
 import json
+import os
 
 import pytest
 
@@ -13,7 +14,9 @@ READY = "is logged in as an admin"
 PIPELINE = """
 jobs:
   - {id: first, command: 'echo 20 > "$TITAN_OUTPUT"; sleep 5'}
-  - {id: second, depends_on: first, command: 'echo $((${{ outputs.first }} + 22)) as $(id -un)'}
+  - id: second
+    depends_on: first
+    command: 'echo $((${{ outputs.first }} + 22)) as $(id -un) at niceness $(nice)'
 """
 
 
@@ -52,7 +55,8 @@ def test_three_lines_give_a_cluster_that_survives_the_loss_of_a_machine(lan, use
     running = b.start("titan run work/p.yaml", user=user)
     running.shows("first RUNNING")
     a.lose_power()
-    assert (running.wait(), f"42 as {job_user}" in running.text) == (0, True), running.text
+    assert running.wait() == 0, running.text
+    assert f"42 as {job_user} at niceness {min(os.nice(0) + 10, 19)}" in running.text
 
     # The same lines resume the cluster, although the token has ended.
     for machine in (b, c):

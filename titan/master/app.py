@@ -233,8 +233,7 @@ async def _invite(master: Master, ready: Callable[[str], None]) -> None:
     if url := await master.installer.url():
         log.info("to install this release on another machine: %s", install_line(url))
     while master.security is not None:
-        for line in await master.security.invited(url, dashboard=master.status.dashboard):
-            ready(line)
+        ready("\n".join(await master.security.invited(url, dashboard=master.status.dashboard)))
 
 
 async def _cancel(tasks: Sequence[asyncio.Task[Any]]) -> None:
