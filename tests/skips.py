@@ -18,6 +18,8 @@ ALLOWED: Final = {
     "root may read everything": ("test_bundle.py",),
     # Pickled functions load only on the Python version that wrote them.
     "the records hold code of Python 3.11": ("test_released_records.py",),
+    # These run only the released programs that differ from today's, and none may differ.
+    "got empty parameter set": ("test_released_examples.py", "test_released_manuals.py"),
     # The machine decides which control groups a process may create.
     "no control group for": ("test_container.py", "test_limits.py"),
 }

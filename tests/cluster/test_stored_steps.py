@@ -88,14 +88,11 @@ def threads():
 
 def unfinished_sibling():
     async def main():
-        async def send(n):
-            await asyncio.sleep(60 * (n == 1))
-            return effect(n)
-        def work(n):
-            async def own():
-                return await send(n)
-            return own
-        both = [asyncio.ensure_future(step("send", work(n))) for n in (1, 2)]
+        def send(n):
+            async def work():
+                return effect(n)
+            return asyncio.sleep(60) if IS_FIRST and n == 1 else step("send", work)
+        both = [asyncio.ensure_future(send(n)) for n in (1, 2)]
         await both[1]
         stop()
     asyncio.run(main())

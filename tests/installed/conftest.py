@@ -1,6 +1,8 @@
 """The wheel, installed outside the checkout with the newest dependencies that it allows."""
 
+import fcntl
 import os
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -27,16 +29,31 @@ def open_folder():
         yield Path(folder)
 
 
-@pytest.fixture(scope="session")
-def installation(open_folder):
+def install(venv):
     def run_uv(*arguments):
         subprocess.run([uv.find_uv_bin(), "--quiet", *arguments], check=True)
 
-    venv = open_folder / "venv"
-    run_uv("build", "--wheel", "--python", sys.executable, "--out-dir", open_folder, ROOT)
-    run_uv("venv", "--python", sys.executable, venv)
-    wheel = f"{next(open_folder.glob('*.whl'))}[{EXTRAS}]"
+    run_uv("build", "--wheel", "--python", sys.executable, "--out-dir", venv.parent, ROOT)
+    run_uv("venv", "--clear", "--python", sys.executable, venv)
+    wheel = f"{next(venv.parent.glob('*.whl'))}[{EXTRAS}]"
     run_uv("pip", "install", "--python", venv, "--compile-bytecode", wheel, *PACKAGES)
+
+
+@pytest.fixture(scope="session")
+def installation(open_folder, tmp_path_factory):
+    """Parallel test processes copy one installation, whose bytecode takes a minute to compile."""
+    base = tmp_path_factory.getbasetemp()
+    original = (base.parent if "PYTEST_XDIST_WORKER" in os.environ else base) / "wheel" / "venv"
+    original.parent.mkdir(exist_ok=True)
+    with original.with_name("lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not (original / "bin" / "titan").exists():
+            install(original)
+    venv = open_folder / "venv"
+    shutil.copytree(original, venv, symlinks=True)
+    for script in (venv / "bin").iterdir():
+        if not script.is_symlink() and (text := script.read_bytes()).startswith(b"#!"):
+            script.write_bytes(text.replace(bytes(original), bytes(venv)))
     return venv
 
 

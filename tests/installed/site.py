@@ -74,11 +74,10 @@ class Site:
     def running(self):
         with self._services:
             self._start("master", "--tls", "--listen", self.master, "--http", self.http)
-            admin = self.reader("admin")
+            self._admin = self.reader("admin")
             login = f"titan login {self.master} --token {self._token('admin')} --username ada"
-            admin.check(login, None, where="login")
+            self._admin.check(login, None, where="login")
             self.add_worker("worker-1")
-            admin.check("titan status", "…\n1 worker, …\n…", where="waiting for the worker")
             yield self
 
     def add_worker(self, name, *options):
@@ -86,6 +85,8 @@ class Site:
             "worker", "--masters", self.master, "--name", name, "--slots", "4", *options,
             "--service-ports", _service_ports(), *NO_ENGINE, token=self._token("worker"), name=name,
         )  # fmt: skip
+        online = f"…\n…{name} …online…\n…"
+        self._admin.check("titan workers list", online, where=f"waiting for {name}")
 
     def reader(self, name, **variables):
         """Return a reader in a new folder, who is logged in as the administrator."""

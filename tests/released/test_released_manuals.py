@@ -28,6 +28,7 @@ ONLY_VALIDATED = {
     "operate/deployment.md": "It needs several machines.",
     "operate/upgrades.md": "It prints the release's version.",
     "recipes/django-tasks.md": "It needs Django 6, and so a newer Python.",
+    "workflows/dagster.md": "Dagster does not support this Python.",
     "recipes/database-load.md": "It needs PostgreSQL.",
     "recipes/optuna.md": "It needs the changelog's upgrade step for `wait`, as today's page has it.",
     **dict.fromkeys(

@@ -86,7 +86,7 @@ class Cases(TransactionTestCase):
         result = finished(tasks.hand_on.enqueue())
         run = client.runs.get(result.id)
         assert (run.name, run.labels.pop("queue")) == ("shop.tasks.hand_on", "mail")
-        assert list(run.labels) == ["titan/application"]
+        assert sorted(run.labels) == ["titan/application", "titan/project"]
         assert finished(tasks.echo.get_result(result.return_value)).return_value == [["shop"], {}]
 
     def test_the_next_task_in_a_process_gets_a_new_connection(self):
