@@ -76,9 +76,11 @@ def test_three_lines_give_a_cluster_that_survives_the_loss_of_a_machine(lan, use
 def test_a_fourth_machine_and_a_laptop_join_with_the_printed_lines(lan):
     a, d, laptop = lan.machines("a d laptop")
     first = a.start(f"SUDO_UID={USERS['ann']} titan node --peers a --no-jobs")
-    d.start(first.shows(r"titan worker .*"))
+    d.start("exec timeout 600 " + first.shows(r"titan worker .*"))  # It stays, as sudo does.
     laptop.run(first.shows(r"titan login .*"), user="ann")
     assert laptop.run("titan run -- hostname", user="ann").split()[-1] == "d"
+    listed = laptop.run("titan run -- ps -e ww", user="ann")
+    assert (listed.count("--token ***"), "titan-join" in listed) == (2, False), listed
     url = json.loads(laptop.run("titan ui --json", user="ann"))["url"]
     fetch = f"curl -sf --cacert ~/.config/titan/clusters/*/roots.pem {url}"
     assert (url, "<html" in laptop.run(fetch, user="ann")) == ("https://a:9080/", True)
@@ -109,6 +111,9 @@ def test_with_an_offline_token_machines_start_in_any_order_before_their_names_re
     a.run("titan cluster remove c")
     ended = c.start("titan whoami")
     assert (ended.wait(), "was removed from the cluster" in ended.text) == (77, True), ended.text
+    findings = a.start("titan doctor")
+    findings.wait()
+    assert ("master b:9090" in findings.text, "master c:9090" in findings.text) == (True, False)
 
 
 def test_a_peer_without_the_token_and_a_first_peer_without_its_disk_form_no_cluster(lan):

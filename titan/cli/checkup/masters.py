@@ -20,7 +20,7 @@ from titan.cli.checkup.processes import WORKER, Process, members
 from titan.errors import NotLeader, TimedOut, TitanError
 from titan.files.data_folders import CREDENTIALS
 from titan.limits import CLIENT_DIAL_TIMEOUT_S, RTT_BUDGET_MEASURED_MS_MAX
-from titan.sdk.transport.discovery import namespace_of_process
+from titan.sdk.transport.discovery import namespace_of_process, selected_masters
 from titan.security.certificates import digests_of
 from titan.security.credentials import Credentials
 from titan.security.login import find
@@ -81,6 +81,12 @@ async def look(
         seen.update(zip(missing, answers, strict=True))
         infos = [each.info for each in answers if isinstance(each, Seen)]
         wanted |= {master.address for info in infos for master in info.masters if master.address}
+    answered = [one.info for one in seen.values() if isinstance(one, Seen)]
+    named = {master.address for info in answered for master in info.masters}
+    for removed in (wanted & set(selected_masters())) - named if named else ():
+        if not isinstance(seen[removed], Seen):  # A login keeps all addresses that it has known.
+            del seen[removed]
+            wanted.remove(removed)
     own = own if are_members else members(here, wanted)
     if mixed := _mixed(seen):  # comparing their masters would only mislead
         return Report([mixed], sorted(wanted), own)

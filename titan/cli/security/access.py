@@ -435,9 +435,10 @@ def list_tokens() -> None:
             one.id,
             f"{one.user} logs in"
             if one.user
-            else f"a {one.role} joins" + (f", for {one.policy}" if one.policy else ""),
+            else f"{'an' if one.role == 'admin' else 'a'} {one.role} joins"
+            + (f", for {one.policy}" if one.policy else ""),
             (f"{one.about}; " if one.about else "")
-            + ("unlimited" if one.is_unlimited else f"{one.uses_left} more times"),
+            + ("unlimited" if one.is_unlimited else output.counted(one.uses_left, "more time")),
             output.left(one.expires_ms),
             one.issuer or "-",
         )

@@ -54,7 +54,8 @@ async def run_worker(
     worker = Member("the worker", arguments, log=log, env={"TITAN_TOKEN": ""})
     restarts = Restarts(now_s=time.monotonic())
     worker.start()
-    output.say(f"this node also runs jobs, in {worker_data}; its worker logs to {log}")
+    whose = " of admins (start it as root for everybody's)" if os.geteuid() else ""
+    output.say(f"this node also runs jobs{whose}, in {worker_data}; its worker logs to {log}")
     try:
         while not stop.is_set():
             if worker.exit_code in _FOR_GOOD:

@@ -28,7 +28,7 @@ def data_of(address: str) -> Path:
 
 
 def check_no_other_node(address: str, *, peers: Sequence[str]) -> None:
-    """Raise `UserError` if a node without data or token may be a second start of one on this machine.
+    """Raise `UserError` if a node without data may be a second start of one on this machine.
 
     A forgotten sudo, or another spelling of the address, would otherwise create a second cluster.
     """
@@ -45,8 +45,8 @@ def check_no_other_node(address: str, *, peers: Sequence[str]) -> None:
     if found:
         raise UserError(
             f"this machine already has a node, with files in {found[0]}",
-            hint="start that one as before: as the same user, with the same --peers. For a second "
-            "node, give it a --data directory",
+            hint="start that one as before: as the same user, with the same --peers. Root can "
+            "continue it with its directory as --data, and a second node needs its own",
         )
 
 

@@ -15,6 +15,7 @@ from titan.cli.log_output import LogOutput
 from titan.cli.options import all_of, duration_ms, lifeline_option, log_options, own_files_options
 from titan.cli.paths import EXISTING_FILE
 from titan.cli.servers import founders, process, systemd_notify
+from titan.cli.servers.token_option import token_option
 from titan.config import (
     DEFAULT_HTTP,
     DEFAULT_LISTEN,
@@ -82,8 +83,7 @@ class _InMilliseconds(click.Option):
               help="Data directory for the Raft log and stored files. With --peers, it defaults to "
               "a folder in ~/.local/share/titan-nodes.  [required without --peers]",
               type=click.Path(file_okay=False, path_type=Path))  # fmt: skip
-@click.option("--token", default="", metavar="TOKEN", envvar="TITAN_TOKEN",
-              help="Join token for a secure cluster.  [default: $TITAN_TOKEN]")  # fmt: skip
+@token_option("Join token for a secure cluster.")
 @click.option(
     "--tls",
     is_flag=True,
@@ -193,7 +193,7 @@ def node(
     config.check()
     if is_found and len(members) > 1 and not (bind or config.is_node):
         founders.check_reachable(listen)
-    if config.is_node and data is None and not token:
+    if config.is_node and data is None:
         founders.check_no_other_node(listen, peers=members)
     options = worker_options(of_worker)
     has_jobs = config.is_node and not no_jobs and click.get_current_context().command is node

@@ -30,6 +30,7 @@ from titan.cli.options import (
     service_ports_option,
 )
 from titan.cli.servers import process, publish_options, systemd_notify
+from titan.cli.servers.token_option import token_option
 from titan.cli.units import Duration, Size
 from titan.config import DEFAULT_LISTEN, PORT_MAX
 from titan.errors import UserError
@@ -201,9 +202,7 @@ def _data_or_default(ctx: click.Context, _param: click.Parameter, value: Path | 
                 about="Grace period for a job to stop before it is killed.")  # fmt: skip
 @restart_options()
 @time_limit_options()
-@click.option("--token", default="", metavar="TOKEN", envvar="TITAN_TOKEN",
-              help="Join token for a secure cluster; needed only on the first start.  "
-              "[default: $TITAN_TOKEN]")  # fmt: skip
+@token_option("Join token for a secure cluster; needed only on the first start.")
 @click.option("--token-file", type=click.File("rb"), metavar="PATH",
               help="Read the join token from this file, or from standard input for -.")  # fmt: skip
 @own_files_options()
