@@ -152,6 +152,10 @@ def recorder(tmp_path_factory):
         patch.setattr(time, "time", lambda: START_MS / 1000)
         patch.setattr(time, "time_ns", lambda: START_MS * 10**6)
         patch.setenv("HOME", str(home))
+        patch.setenv("LOGNAME", "ada")
+        patch.setenv("TZ", "UTC")
+        time.tzset()
+        patch.setattr(socket, "gethostname", lambda: "laptop")
         for name in [one for one in os.environ if one.startswith(("TITAN_", "XDG_"))]:
             patch.delenv(name)
         patch.chdir(home / "project")
@@ -160,3 +164,4 @@ def recorder(tmp_path_factory):
             found.machine.do(SubmitRun(run=task, name=task, jobs=chain("call"), is_detached=True))
         found.is_furnishing = False
         yield found
+    time.tzset()

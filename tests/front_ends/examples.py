@@ -1,5 +1,8 @@
 """Valid uses of the commands and routes whose arguments cannot be guessed, and the files that they name."""
 
+from titan.api.mutations import Skip
+from titan.sdk import TitanJob
+
 RUNS = tuple(f"r-{number:020d}" for number in (1, 2, 3))  # of the pipelines x, y and x
 SERVICES = f"r-{4:020d}"
 
@@ -186,4 +189,48 @@ ROUTES = {
     "PUT /schedules/{name}": [{"cron": "@daily"}],
     "PATCH /schedules/{name}": [{"unset": ["k"]}],
     "PATCH /volumes/{name}/schedule": [{"cron": "@daily"}],
+}
+
+# The arguments of verbs and of MCP tools, for `answers.py`.
+_LATER, _JOB = (RUNS[0], "later"), TitanJob("x", command="echo")
+VERBS = {
+    **{f"gates.{verb}": (RUNS[0], "ask") for verb in ("get", "approve", "reject")},
+    **{f"services.{verb}": ("web",) for verb in ("get", "status", "history", "restart", "stop")},
+    **{f"services.{verb}": ("web2.yaml",) for verb in ("deploy", "plan", "stop_all")},
+    **{f"tasks.{verb}": ("mail",) for verb in ("get", "pause", "resume")},
+    **{f"triggers.{verb}": ("x.push",) for verb in ("get", "delete", "pause", "resume")},
+    **{f"runs.{verb}": (RUNS[0],) for verb in ("pause", "resume", "repair")},
+    **{f"secrets.{verb}": ("HOOK",) for verb in ("get", "delete")},
+    **{f"jobs.{verb}": _LATER for verb in ("skip", "cancel")},
+    "artifacts.publish": ("x", "x.py"),
+    "artifacts.upload": ("x.py",),
+    "artifacts.upload_folder": (".",),
+    "channels.set": ("x", "https://x.invalid"),
+    "jobs.exec": ("live", "true"),
+    "jobs.output": (RUNS[0], "y"),
+    "jobs.reroute": (*_LATER, "x"),
+    "namespaces.get": ("default",),
+    "pipelines.save": ("x.yaml",),
+    "pipelines.set": ("new", "x.yaml"),
+    "runs.mutate": (RUNS[0], [Skip(job="later")]),
+    "runs.submit": ("x", [_JOB]),
+    "runs.submit_each": (_JOB, "ab"),
+    "runs.submit_job": (_JOB,),
+    "runs.submit_yaml": ("x.yaml",),
+    "schedules.backfill": ("x", "2020-01-01", "2020-01-02"),
+    "schedules.explain": ("@daily",),
+    "schedules.set": ("x", "@daily"),
+    "services.scale": ("web", 3),
+    "tokens.create": ("worker",),
+    "triggers.set": ("x", {"new": {"key": "*"}}),
+    "triggers.test": ("x.push", {}),
+}
+KEYWORDS = {
+    **{f"tables.{verb}": {"with_": "x"} for verb in ("share", "unshare")},
+    "budgets.set": {"agent_run_id": "x", "jobs": 7},
+    "cluster.storage.prune": {"older_than": 0},
+}
+TOOLS = {
+    "plan_change": {"run": RUNS[0], "changes": [{"rerun": "x"}]},
+    "plan_repair": {"runs": [RUNS[0]]},
 }

@@ -1,6 +1,7 @@
 """A stand-in for a cluster: it answers queries from a state machine and records what it is sent."""
 
 import contextlib
+import copy
 import io
 from pathlib import Path
 from types import SimpleNamespace
@@ -14,6 +15,8 @@ from tests.fsm.driver import MachineDriver
 from titan.api import commands, queries
 from titan.api.files import LinkBlobs
 from titan.api.usage import GetUsage, UsageReport, UsageRow
+from titan.fsm.kernel.outcomes import Rejected
+from titan.fsm.machine import Machine
 from titan.fsm.queries.views import read
 from titan.master.history.store import SegmentStore
 from titan.master.http.api import Api
@@ -59,18 +62,42 @@ def fields_of(value, path=""):
 
 
 class Recorder:
-    """The connection of a client and the gateway of a route. Commands are applied only while furnishing."""
+    """The connection of a client and the gateway of a route. It applies commands only while furnishing
+    or `applying`.
+    """
 
     welcome = wire.Welcome(cluster_id="x", id="x", cluster_version=commands.VERSION)
 
     def __init__(self):
         self.machine, self.blobs, self.is_furnishing = MachineDriver(), {}, True
         self.state, self._sent, self._queried = self.machine.state, [], []
+        self._applied = None
+
+    @contextlib.contextmanager
+    def applying(self):
+        """Apply commands to a copy of the state, and yield their tags."""
+        furnished, self.machine, self._applied = self.machine, copy.copy(self.machine), []
+        self.machine.machine, self.machine.log = Machine(), []
+        self.machine.machine.restore(list(furnished.machine.freeze()))
+        self.state = self.machine.state
+        try:
+            yield self._applied
+        finally:
+            self.machine, self.state, self._applied = furnished, furnished.state, None
+
+    def _apply(self, command):
+        self._applied.append(command.__struct_config__.tag)
+        outcome = self.machine.apply(command)
+        if isinstance(outcome, Rejected):
+            return wire.WriteDone(index=1, rejected=outcome.code, why=outcome.why)
+        value = msgspec.msgpack.decode(msgspec.msgpack.encode(outcome.value))
+        return wire.WriteDone(index=1, value=value)
 
     def outcome_of(self, work):
         """Call `work`, which returns what it shows."""
         self._sent, self._queried, shown, error = [], [], None, ""
-        stdin, stdout = io.TextIOWrapper(io.BytesIO(b"a long enough secret")), io.StringIO()
+        stdin = io.TextIOWrapper(io.BytesIO(b"a long enough secret"))
+        stdout = io.TextIOWrapper(io.BytesIO(), write_through=True)
         try:
             with (
                 mock.patch("sys.stdin", stdin),
@@ -86,7 +113,7 @@ class Recorder:
             fields_of(msgspec.to_builtins(one)) if one else {}
             for one in (self._sent, self._queried)
         )
-        return Outcome(sent, queried, {"": (shown, stdout.getvalue())}, error)
+        return Outcome(sent, queried, {"": (shown, stdout.buffer.getvalue().decode())}, error)
 
     def read(self, query, namespace=""):
         if self._queried.count((query, namespace)) > 2:  # it polls
@@ -106,6 +133,8 @@ class Recorder:
                 return wire.WriteDone(index=1, value=self.machine.do(command))
             if isinstance(command, LinkBlobs):  # a part of an upload
                 return wire.WriteDone(index=1, value=[])
+            if self._applied is not None:
+                return self._apply(command)
             self._sent.append((command, message.namespace))
             return wire.WriteDone(index=1)
         self._note(message)

@@ -307,32 +307,27 @@ def parameters_of(endpoint):
     return values, {name: values[name][0] for name in required}
 
 
+def serve(endpoint, given, recorder, runner):
+    path = {k[1:-1]: v for k, v in given.items() if k[0] == "{"}
+    query = {k[1:]: v for k, v in given.items() if k[0] == "?"}
+    body = {k: v for k, v in given.items() if k[0] not in "{?"}
+    call = Call(
+        SimpleNamespace(headers={}, method=endpoint.method, url="x", host="x", remote="x"),
+        path,
+        msgspec.convert(query, endpoint.query),
+        endpoint.body and msgspec.convert(body, endpoint.body),
+        msgspec.json.encode(body),
+    )
+    api = recorder.api()
+    if "/account/" in endpoint.path:
+        api = api.inside(api.namespace, by=api.caller._replace(name="x"))
+    answer = runner.run(endpoint.serve(api, call))
+    return getattr(answer, "body", answer)
+
+
 def dropped_at(endpoint, recorder, runner):
     def invoke(given):
-        def serve():
-            path = {k[1:-1]: v for k, v in given.items() if k[0] == "{"}
-            query = {k[1:]: v for k, v in given.items() if k[0] == "?"}
-            body = {k: v for k, v in given.items() if k[0] not in "{?"}
-            call = Call(
-                SimpleNamespace(
-                    headers={},
-                    method=endpoint.method,
-                    url="x",
-                    host="x",
-                    remote="x",
-                ),
-                path,
-                msgspec.convert(query, endpoint.query),
-                endpoint.body and msgspec.convert(body, endpoint.body),
-                msgspec.json.encode(body),
-            )
-            api = recorder.api()
-            if "/account/" in endpoint.path:
-                api = api.inside(api.namespace, by=api.caller._replace(name="x"))
-            answer = runner.run(endpoint.serve(api, call))
-            return getattr(answer, "body", answer)
-
-        return recorder.outcome_of(serve)
+        return recorder.outcome_of(lambda: serve(endpoint, given, recorder, runner))
 
     values, least = parameters_of(endpoint)
     bases = [least | one for one in ROUTES.get(key_of(endpoint), [{}])]
