@@ -98,7 +98,7 @@ def deployed(client: TitanClient, project: Path, **fields: Any) -> Iterator[None
     (project / "web.yaml").write_text(json.dumps({"jobs": [job]}))
     client.services.deploy(project / "web.yaml")
     yield
-    client.stop_service("web")
+    client.services.stop("web")
 
 
 def throughput(client: TitanClient, project: Path, size: argparse.Namespace) -> None:

@@ -113,7 +113,9 @@ class Joins:
             await self._join(1 + number % 2, hardship)
             self.hardships[hardship] += 1
             for place in (2, 1) if number % 2 else ():
-                await self._client._ask(TransferLeadership(address=self._addresses[0]), LeaderNamed)
+                await self._client._session.ask(
+                    TransferLeadership(address=self._addresses[0]), LeaderNamed
+                )
                 leaving = self._members.pop(place)
                 await self._client.cluster.remove(self._addresses[place])
                 await leaving.kill()

@@ -61,10 +61,10 @@ async def play(world: World) -> None:
         run = await client.runs.submit_job(job)
         await asyncio.sleep(FIRST_DROP_S)
         names = {one.id: one.name for one in await client.workers.list()}
-        name = names[(await client.get_job("long", run)).worker]
+        name = names[(await client.jobs.get("long", run=run)).worker]
         await _inject(world, next(one for one in cluster.workers if one.name == name))
         async with asyncio.timeout(END_TIMEOUT_S):
-            while not (view := await client.get_job("long", run)).ended_ms:
+            while not (view := await client.jobs.get("long", run=run)).ended_ms:
                 await asyncio.sleep(1)
         log = await client.jobs.logs(run, "long")
     seen = {

@@ -42,7 +42,7 @@ class Monitor:
     async def sign_in(self, client: AsyncClient) -> None:
         """A secure cluster shows its metrics only for a token."""
         await client.users.set("monitor", role="viewer")
-        token = await client.create_access_token("monitor")
+        token = await client.tokens.create("monitor")
         self._scheme = "https"
         self._proof = {"headers": {"Authorization": f"Bearer {token}"}, "ssl": client_context()}
 

@@ -121,7 +121,7 @@ class Shop:
 
     async def _drain(self) -> None:
         ident, worker = await self._web_worker()
-        await self.client.set_worker_mode(ident, "draining")
+        await self.client.workers.drain(ident)
         while worker.is_alive:
             await asyncio.sleep(0.1)
         await self._until_ready()
@@ -267,4 +267,4 @@ async def _traefik(world: World, example: Path, *, port: int) -> AsyncIterator[N
 async def _stop_services(client: AsyncClient) -> None:
     for name in ("caddy", "web", "redis", "postgres"):
         with contextlib.suppress(TitanError):
-            await client.stop_service(name)
+            await client.services.stop(name)

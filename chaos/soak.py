@@ -80,8 +80,8 @@ class Soak:
             await self._found()
             async with AsyncClient(self._addresses) as self._client:
                 await self._until(self._is_complete, "three voters and a worker")
-                self._tls = self._client._transport._tls
-                await self._client.set_retention(runs=RUNS_KEPT)
+                self._tls = self._client._session.transport._tls
+                await self._client.cluster.retention.set(runs=RUNS_KEPT)
                 for number in range(ROUNDS):
                     await self._round(number, _share(connections, number), _share(runs, number))
                     self._measure(number)
@@ -136,7 +136,8 @@ class Soak:
     async def _round(self, number: int, connections: int, runs: int) -> None:
         leader = self._addresses[number % len(self._addresses)]
         await self._until(
-            lambda: self._client._ask(TransferLeadership(address=leader), LeaderNamed), "a leader"
+            lambda: self._client._session.ask(TransferLeadership(address=leader), LeaderNamed),
+            "a leader",
         )
         sessions = max(1, runs // RUNS_PER_SESSION)
         await self._use_a_service(sessions)
@@ -151,7 +152,7 @@ class Soak:
         run = await self._client.runs.submit("service", [web, user])
 
         async def is_running() -> bool:
-            return (await self._client.get_job("user", run)).state == "RUNNING"
+            return (await self._client.jobs.get("user", run=run)).state == "RUNNING"
 
         await self._until(is_running, "a service and its user")
         for _ in range(sessions):

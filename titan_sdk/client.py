@@ -10,8 +10,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 from titan import sdk
 from titan.errors import NotFound, TitanError
+from titan.ids import strip_v1_prefix
 from titan.sdk.transport.discovery import first_masters
 from titan.spec.durations import Duration, seconds_of
+from titan.spec.file_names import to_text
 from titan_sdk.job import RETRIES
 
 if TYPE_CHECKING:
@@ -89,14 +91,14 @@ class TitanClient(sdk.TitanClient):
         """That of a service is COMPLETED once it answers."""
         return "COMPLETED" if job.health == "healthy" else job.state
 
-    def get_job_status(self, job_id: object, run: object | None = None) -> str:
+    def get_job_status(self, job_id: object, run: str | None = None) -> str:
         """Returns a job's state, or "NULL" if it does not exist. A ready service is COMPLETED."""
         try:
             return self._state(self.jobs.get(str(job_id), run=run))
         except NotFound:
             return "NULL"
 
-    def fetch_logs(self, job_id: object, run: object | None = None, **more: Any) -> str:
+    def fetch_logs(self, job_id: object, run: str | None = None, **more: Any) -> str:
         """Returns a job's log, or "" if there is none."""
         try:
             return self.jobs.logs(str(job_id), run=run, **more)
@@ -131,7 +133,8 @@ class TitanClient(sdk.TitanClient):
 
     def upload_file(self, path: Any) -> str:
         """Uploads a file. Returns "UPLOAD_SUCCESS", or a message that starts with "ERROR"."""
-        return _told(lambda: super(TitanClient, self).upload_file(path))
+        key = f"uploads/{to_text(Path(path).name)}"
+        return _told(lambda: self.artifacts.publish(key, path))
 
     def upload_project_folder(self, folder: Any, name: str | None = None) -> str:
         """Uploads a folder for use as `"<name>.zip/main.py"`. Returns the same values as
@@ -146,11 +149,20 @@ class TitanClient(sdk.TitanClient):
 
     def get_artifact(self, key: str, save_path: Any = None) -> Any:
         """Downloads an artifact, by default to the current directory. Returns whether it exists."""
-        return super().get_artifact(key, save_path or Path.cwd()) is not None
+        files = self._there()._session.artifacts
+        return self._call(files.get(key, save_path or Path.cwd())) is not None
 
-    def fetch_artifact(self, name: str, save_path: Any = None, run: object | None = None) -> Any:
+    def fetch_artifact(self, name: str, save_path: Any = None, run: str | None = None) -> Any:
         """Downloads an uploaded file. Returns whether it exists."""
-        return super().fetch_artifact(name, save_path or Path.cwd(), run) is not None
+        files = self._there()._session.artifacts
+        return self._call(files.fetch(name, save_path or Path.cwd(), run)) is not None
+
+    def stop_service(self, job_id: str, run: str | None = None) -> str:
+        """Stops a service, and returns `"STOPPED: DAG-<id>"`, also if it had already stopped."""
+        name = strip_v1_prefix(job_id)
+        is_own_name = name == job_id or self.services.list(job_id, run)
+        self._call(self._there().services._stop(job_id if is_own_name else name, run))
+        return f"STOPPED: DAG-{name}"
 
 
 def _told(work: Any) -> str:

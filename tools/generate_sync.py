@@ -1,4 +1,4 @@
-"""Writes the client for code without asyncio, `sync_client.py` and `nouns/sync_verbs.py` in `titan/sdk`.
+"""Writes the client for code without asyncio, `titan/sdk/sync_client.py`.
 
     python -m tools.generate_sync            # `make format` does it
     python -m tools.generate_sync --check    # changes nothing; exits with 1 when a file is out of date
@@ -14,7 +14,6 @@ from __future__ import annotations
 import ast
 import importlib
 import inspect
-import re
 import subprocess
 import sys
 from collections import defaultdict
@@ -26,9 +25,8 @@ from typing import Final, TypeAlias, cast
 from titan.sdk.async_client import AsyncClient
 from titan.sdk.handles import AsyncRunHandle
 from titan.sdk.locks import AsyncLock
-from titan.sdk.noun_attributes import AsyncNouns
-from titan.sdk.nouns import AsyncNoun
-from titan.sdk.sync_base import ClientBase, LockBase, NounBase, TaskBase
+from titan.sdk.nouns import Nouns
+from titan.sdk.sync_base import ClientBase, LockBase, TaskBase
 from titan.sdk.task.async_context import AsyncTaskContext
 
 TARGET: Final = Path(__file__).parent.parent / "titan/sdk/sync_client.py"
@@ -97,20 +95,6 @@ class Imports:
         for module, names in sorted(table.items()):
             for name in sorted(names):
                 yield module, name
-
-
-def nouns() -> dict[str, type[AsyncNoun]]:
-    """The asyncio class of each noun, by a path such as `runs` or `cluster.ca`."""
-    found: dict[str, type[AsyncNoun]] = {}
-
-    def visit(owner: object, names: Iterable[str], prefix: str) -> None:
-        for name in names:
-            if isinstance(noun := getattr(owner, name), AsyncNoun):
-                found[prefix + name] = type(noun)
-                visit(noun, vars(type(noun)), f"{prefix}{name}.")
-
-    visit(AsyncNouns(), vars(AsyncNouns), "")
-    return found
 
 
 def _import(module: str, name: str) -> str:
@@ -210,16 +194,12 @@ class Twin:
     source: type
     bases: tuple[type, ...] = ()
     client: str = "self"  # how a method names the client that its handles use
-    there: str = "self._there()"  # and the asyncio object
 
     def write(self, imports: Imports) -> str:
         """Its source."""
         body: list[ast.stmt] = [ast.Expr(ast.Constant(self._docstring()))]
         for kind in self.source.__mro__:
-            if (
-                kind in (AsyncNoun, *AsyncNouns.__mro__, *self.bases)
-                or kind.__module__ == "builtins"
-            ):
+            if kind in (*Nouns.__mro__, *self.bases) or kind.__module__ == "builtins":
                 continue
             source = Source(kind.__module__)
             functions = [
@@ -227,16 +207,13 @@ class Twin:
                 for one in source.kind(kind.__name__).body
                 if isinstance(one, Function) and self._is_wanted(one.name)
             ]
-            if functions and kind is not self.source:
-                body.append(ast.Expr(ast.Constant(f"§ {Path(*kind.__module__.split('.')[2:])}.py")))
             body += [self._method(one, source, imports) for one in functions]
         for base in self.bases:
             imports.loaded[base.__module__].add(base.__name__)
         own = [] if self.bases else [one for one in self.source.__bases__ if one is not object]
         bases = [cast(ast.expr, ast.Name(base.__name__)) for base in (*self.bases, *own)]
         made = ast.ClassDef(name=self.name, bases=bases, keywords=[], body=body, decorator_list=[])
-        lines = ast.unparse(ast.fix_missing_locations(made)).splitlines()
-        return "\n".join(_heading(line) for line in lines)
+        return ast.unparse(ast.fix_missing_locations(made))
 
     def _docstring(self) -> str:
         own = ClientBase if self.source is AsyncClient else self.source
@@ -257,13 +234,11 @@ class Twin:
         else:
             made = self._handing_over(function, is_property="property" in decorators)
         note_imports(made, source, imports)
-        if "list" in dir(self.source):  # the verb hides the type
-            made.returns = _with_builtins(made.returns, imports)
         return cast(ast.stmt, Plain().visit(made))
 
     def _handing_over(self, function: Function, *, is_property: bool) -> Function:
         """The function with a body that has the asyncio object do it."""
-        work = f"{self.there}.{function.name}"
+        work = f"self._there().{function.name}"
         if not is_property:
             work += f"({_passed_on(function.args)})"
         if isinstance(function, ast.AsyncFunctionDef) and not _is_iterator(function):
@@ -281,23 +256,11 @@ class Twin:
                 lines = [f"made = {work}", f"return CallHandle({run}, made.node)"]
             case self.source.__name__:
                 lines = [work, "return self"]
-            case "AsyncLock":
-                lines = [f"return Lock({self.client}, {work})"]
-            case name if is_property and name.startswith("Async"):  # a noun inside a noun
-                function.returns = ast.Name(name.removeprefix("Async"))
-                lines = [f"return {function.returns.id}({self.client})"]
             case _:
                 lines = [f"return {work}"]
         docstring = function.body[:1] if ast.get_docstring(function) else []
         function.body = docstring + ast.parse("\n".join(lines)).body
         return function
-
-
-def _with_builtins(annotation: ast.expr | None, imports: Imports) -> ast.expr:
-    assert annotation is not None
-    imports.typed[MODULE].add("builtins")
-    text = re.sub(r"(?<![\w.])list\[", "builtins.list[", ast.unparse(annotation))
-    return ast.parse(text, mode="eval").body
 
 
 def _is_iterator(function: Function) -> bool:
@@ -353,14 +316,9 @@ def _origin(name: str, source: Source) -> tuple[str, str] | None:
     return (module, name) if module != HERE else None
 
 
-def _heading(line: str) -> str:
-    mark, _, name = line.strip().strip("'\"").partition("§ ")
-    return line if mark or not name else f"\n    # --- {name} {'-' * (89 - len(name))}\n"
-
-
 def generate() -> dict[Path, str]:
     """The texts of the files, as the formatter leaves them."""
-    return {TARGET: _client(), TARGET.parent / "nouns/sync_verbs.py": _nouns()}
+    return {TARGET: _client()}
 
 
 def _client() -> str:
@@ -374,22 +332,6 @@ def _client() -> str:
     )
     header = HEADER.format(about="`TitanClient` and what it gives out", allowed="ARG004")
     return _file(header, twins, imports)
-
-
-def _nouns() -> str:
-    imports = Imports()
-    imports.loaded["titan.sdk.sync_client"] |= {"Lock", "RunHandle"}
-    twins = [
-        Twin(
-            kind.__name__.removeprefix("Async"),
-            kind,
-            (NounBase,),
-            client="self._client",
-            there=f"self._client._there().{path}",
-        )
-        for path, kind in nouns().items()
-    ]
-    return _file(HEADER.format(about="The nouns of `TitanClient`", allowed="A002"), twins, imports)
 
 
 def _file(header: str, twins: Iterable[Twin], imports: Imports) -> str:

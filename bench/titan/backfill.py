@@ -77,7 +77,7 @@ async def measure(given: argparse.Namespace) -> bool:
                 task.cancel()
         busy_ms, waits_s = 0, []
         for run in (*small, *large):
-            for job in await client.list_jobs(run):
+            for job in await client.jobs.list(run):
                 slots = given.large if run in large else 1
                 busy_ms += slots * held_ms(job, begin_ms=begin_ms, end_ms=end_ms)
                 if run in large:

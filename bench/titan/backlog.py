@@ -201,12 +201,12 @@ class Queue:
         before = await client.tasks.get(TASK)
         more = range(self.calls, self.calls + max(0, ROUND_CALLS - before.waiting))
         commands = list(map(call_of, more))
-        await asyncio.gather(*map(client._write, commands))
+        await asyncio.gather(*map(client._session.write, commands))
         self.calls += len(commands)
         self.first += [command.run for command in commands]
-        await client._write(PauseStarts(pipeline=TASK, is_paused=False))
+        await client._session.write(PauseStarts(pipeline=TASK, is_paused=False))
         yield self.first[before.completed :]
-        await client._write(PauseStarts(pipeline=TASK))
+        await client._session.write(PauseStarts(pipeline=TASK))
         while (await client.tasks.get(TASK)).running:
             await asyncio.sleep(LOOK_EVERY_S)
 
@@ -263,7 +263,7 @@ async def _titan(*arguments: str) -> None:
 async def _urgent_ms(client: AsyncClient) -> float:
     """Return the time from the submission of a call with a high priority until its end."""
     began_s, command = time.perf_counter(), call_of(0, name="urgent", priority=10)
-    await client._write(command)
+    await client._session.write(command)
     assert await client.runs.wait(command.run, timeout=PATIENCE_S) == "COMPLETED"
     return 1000 * (time.perf_counter() - began_s)
 

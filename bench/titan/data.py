@@ -65,7 +65,7 @@ def _files(client: TitanClient, sizes: Sizes) -> float:
     time.sleep(sizes.get("rest_s", 0))
     start = time.perf_counter()
     run = client.runs.submit("files", jobs)
-    assert run.wait(PATIENCE_S) == "COMPLETED", client.list_jobs(run.id)
+    assert run.wait(PATIENCE_S) == "COMPLETED", client.jobs.list(run.id)
     return time.perf_counter() - start
 
 

@@ -93,7 +93,7 @@ async def _on_titan(python: Path, texts: int) -> dict[str, Any]:
 async def _over_http(client: AsyncClient, address: str, texts: list[str]) -> list[Any]:
     trust = ssl.create_default_context(cafile=Path(os.environ["TITAN_CREDENTIALS"], "roots.pem"))
     await client.users.set("caller", role="submitter")
-    token = await client.create_access_token("caller", may=["call:embed_each"])
+    token = await client.tokens.create("caller", may=["call:embed_each"])
     headers = {"X-Titan-Request": "1", "Authorization": f"Bearer {token}"}
     url = f"https://{address}/api/v1/pipelines/embed_each/runs?wait=600"
     async with aiohttp.ClientSession(headers=headers, raise_for_status=True) as http:

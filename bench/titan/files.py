@@ -45,7 +45,7 @@ async def spread_out(sizes: Mapping[str, Any]) -> program.Figures:
         )
         start = time.perf_counter()
         run = await client.runs.submit_job(make)
-        assert await run.wait(600) == "COMPLETED", await client.list_jobs(run.id)
+        assert await run.wait(600) == "COMPLETED", await client.jobs.list(run.id)
         figures["make_s"] = time.perf_counter() - start
         for name in ("first", "second"):
             before = await asyncio.to_thread(sent, cluster)
@@ -61,7 +61,7 @@ async def spread_out(sizes: Mapping[str, Any]) -> program.Figures:
                     for n in range(WORKERS)
                 ]
             )
-            assert await run.wait(600) == "COMPLETED", await client.list_jobs(run.id)
+            assert await run.wait(600) == "COMPLETED", await client.jobs.list(run.id)
             figures[f"{name}_s"] = time.perf_counter() - start - HOLD_S
             after = await asyncio.to_thread(sent, cluster)
             figures[f"{name}_sent_mib"] = (sum(after) - sum(before)) / 2**20

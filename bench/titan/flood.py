@@ -147,12 +147,12 @@ def start(stack: ExitStack, *words: str, log: Path) -> subprocess.Popen[bytes]:
 
 
 async def prepare(client: AsyncClient, *, needs_tasks: bool) -> None:
-    await client._write(SavePipeline(name="p", jobs=jobs(50, env={"A": TEXT[:4000]})))
-    await client._write(SetSchedule(name="p", pipeline="p", spec=NIGHTLY))
+    await client._session.write(SavePipeline(name="p", jobs=jobs(50, env={"A": TEXT[:4000]})))
+    await client._session.write(SetSchedule(name="p", pipeline="p", spec=NIGHTLY))
     needs = ("GENERAL" if needs_tasks else "NONE",)
     live = jobs(TASKS, shell=b"exec sleep 999", requirement=needs)
-    await client._write(SubmitRun(run="live", name="live", jobs=live))
-    while needs_tasks and not all(job.attempts for job in await client.list_jobs("live")):
+    await client._session.write(SubmitRun(run="live", name="live", jobs=live))
+    while needs_tasks and not all(job.attempts for job in await client.jobs.list("live")):
         await asyncio.sleep(0.1)
 
 
@@ -165,7 +165,7 @@ async def flood(client: AsyncClient, name: str, *, pid: int, seconds: float, as_
         for number in numbers:
             try:
                 attempt = 1 + number % TASKS if as_task else 0
-                await client._write(command_of(name, number), attempt=attempt)
+                await client._session.write(command_of(name, number), attempt=attempt)
             except TitanError as error:
                 refusal = str(error)
             if name.endswith("outputs"):  # the workers make it grow
@@ -207,7 +207,9 @@ async def trial(names: list[str], *, seconds: float, masters: int, budget: int) 
             launch("worker", "--masters", peers, *options, "--data", f"{folder}/w")
         async with AsyncClient(masters=addresses) as client:
             if budget:
-                await client._write(SetStorageBudget(name=WHOLE_CLUSTER, memory_bytes=budget))
+                await client._session.write(
+                    SetStorageBudget(name=WHOLE_CLUSTER, memory_bytes=budget)
+                )
             await prepare(client, needs_tasks=bool(as_task))
             for name in names:
                 pid = processes[0].pid
@@ -216,7 +218,7 @@ async def trial(names: list[str], *, seconds: float, masters: int, budget: int) 
             if any(one.poll() is not None for one in processes):
                 sys.exit(f"a master died:\n{log.read_text()[-2000:]}")
             await client.store.delete("any")
-            await client._transport.retry(
+            await client._session.transport.retry(
                 lambda link, left_s: link.call(TakeSnapshot(), timeout_s=left_s), timeout_s=120
             )
             peaks = [max(peak_mib(one.pid, of) for one in processes) for of in ("VmHWM", "VmPeak")]

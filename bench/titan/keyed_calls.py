@@ -84,7 +84,7 @@ def _call(number: int) -> SubmitRun:
 async def _keyed(client: AsyncClient, number: int) -> None:
     """Send what the SDK sends for a call with a key: an ID that may be old, and a read of its run."""
     call = replace(_call(number), run=run_id_of(int.from_bytes(os.urandom(12))))
-    await client._write(call)
+    await client._session.write(call)
     await client.runs.get(call.run)
 
 

@@ -149,13 +149,13 @@ async def _hand_on(trial: Trial) -> None:
     async with trial.line("  a job leaves it"):
         leave = TitanJob("leave", command=move, artifacts={"out": ["data"]}, retries=0)
         run = await trial.client.runs.submit_job(leave)
-        assert await run.wait() == "COMPLETED", await trial.client.list_jobs(run)
+        assert await run.wait() == "COMPLETED", await trial.client.jobs.list(run)
         await _until(lambda: not any(trial.folder.glob("master-*/blobs/partial/*")))
     await trial.sh("rm worker-1/files/*")  # as a worker that has never seen it
     async with trial.line("  a job takes it from the masters"):
         move = ["mv", "data", str(trial.folder / "taken")]
         await run.add([TitanJob("take", command=move, artifacts={"in": ["leave:data"]})])
-        assert await run.wait() == "COMPLETED", await trial.client.list_jobs(run)
+        assert await run.wait() == "COMPLETED", await trial.client.jobs.list(run)
     assert await trial.sh(SUM_OF_FOLDER.format("taken")) == sent
     await trial.sh("rm -r taken worker-1/files/*")
     await trial.timed("  titan artifacts get", f"{TITAN} artifacts get {run} got > /dev/null")

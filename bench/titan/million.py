@@ -165,7 +165,7 @@ async def _end(
     if release is None:
         async with phases.phase("all cancelled"):
             for run in reversed(runs):
-                await client.cancel(run)
+                await client.runs.cancel(run)
                 assert await client.runs.wait(run, timeout=PATIENCE_S) == "CANCELLED"
     else:
         async with phases.phase("all jobs run"):

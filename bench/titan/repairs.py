@@ -48,7 +48,7 @@ async def submit_in_bulk(client: AsyncClient, calls: int) -> None:
 
     async def submit() -> None:
         for number in todo:
-            await client._write(call_of(number))
+            await client._session.write(call_of(number))
 
     await asyncio.gather(*(submit() for _ in range(AT_ONCE)))
 

@@ -121,7 +121,7 @@ async def killed(sizes: Mapping[str, Any]) -> program.Figures:
                 task.cancel()
             await asyncio.gather(*asking, return_exceptions=True)
             longest_ms = max(b - a for a, b in zip(seen.good, seen.good[1:], strict=False)) * 1e3
-            await client.stop_service("web")
+            await client.services.stop("web")
             await client.close()
     failed = sum(seen.failed.values())
     return {

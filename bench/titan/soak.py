@@ -27,7 +27,7 @@ from titan.sdk import AsyncClient
 EVERY_S: Final = 30.0
 WORKERS: Final = 2
 # So short that everything kept reaches its plateau within ten minutes, as the sessions of clients do.
-RETENTION: Final = {"runs": 1000, "jobs": 10_000, "keep_s": 240, "files_s": 300}
+RETENTION: Final = {"runs": 1000, "jobs": 10_000, "for_": 240, "files_for": 300}
 KEEPING: Final = ("--keep-logs", "2000", "--keep-logs-size", "64MiB", "--keep-files-size", "4MiB")
 
 
@@ -74,7 +74,7 @@ async def _measure(
     await cluster.leader()
     async with AsyncClient(cluster.addresses, deadline=60) as client:
         await has_workers(client, count=WORKERS)
-        await client.set_retention(**RETENTION)
+        await client.cluster.retention.set(**RETENTION)
         files = folder / "client"
         files.mkdir()
         load = Load(client, cluster.addresses, jobs_per_s=jobs_per_s, folder=files)

@@ -57,7 +57,7 @@ async def at_rest(client: AsyncClient, runs: list[str], *, attempts: int) -> Cou
     deadline_s = time.monotonic() + PATIENCE_S + AGENT_S_MAX * len(runs)
     for run in runs:
         while True:
-            agent = (await client.list_jobs(run))[0]
+            agent = (await client.jobs.list(run))[0]
             is_suspended = agent.attempts >= attempts and agent.reason.startswith("suspended")
             if is_suspended or agent.ended_ms or time.monotonic() > deadline_s:
                 break

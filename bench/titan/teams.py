@@ -61,7 +61,7 @@ async def leader_kills(cluster: BenchCluster, *, every_s: float) -> AsyncIterato
 
 async def spans_of(client: AsyncClient, runs: Sequence[object]) -> list[Span]:
     """Every attempt of the runs that has ended."""
-    listed = await asyncio.gather(*map(client.list_jobs, runs))
+    listed = await asyncio.gather(*map(client.jobs.list, runs))
     return [
         (one.assigned_ms, one.ended_ms) for jobs in listed for job in jobs for one in job.history
     ]
@@ -94,7 +94,7 @@ async def shares(cluster: BenchCluster, admin: AsyncClient, given: argparse.Name
         await admin.runs.pause(all=True)
         runs = {}
         for team, (share, lengths_s) in TEAMS.items():
-            await admin.set_team(team, share=share)
+            await admin.namespaces.set(team, share=share)
             client = AsyncClient(cluster.addresses, namespace=team, deadline=PATIENCE_S)
             await stack.enter_async_context(client)
             jobs = backlog(lengths_s, seconds=given.minutes * 60)
@@ -152,7 +152,7 @@ async def submit_all(client: AsyncClient, customers: Sequence[str]) -> dict[str,
 async def keys(cluster: BenchCluster, client: AsyncClient, given: argparse.Namespace) -> bool:
     """The runs of a customer come in a burst. A job fails unless it can lock its customer's file."""
     customers = [f"c{n * given.customers // given.runs}" for n in range(given.runs)]
-    await client.set_retention(runs=given.runs)
+    await client.cluster.retention.set(runs=given.runs)
     began_s = time.monotonic()
     with tempfile.TemporaryDirectory(prefix="titan-keys-") as folder:
         key = "${{ params.customer }}"

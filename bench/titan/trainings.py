@@ -37,7 +37,7 @@ async def _next_victim(client: AsyncClient, runs: list[str]) -> str:
         for run in runs:
             with contextlib.suppress(TitanError):
                 log = await client.jobs.logs(run, "train")
-                assert not (await client.get_job("train", run)).ended_ms, log
+                assert not (await client.jobs.get("train", run=run)).ended_ms, log
                 if KILL_AT in log:
                     return run
         await asyncio.sleep(0.2)
@@ -56,7 +56,7 @@ async def _disturb(cluster: BenchCluster, client: AsyncClient, runs: list[str]) 
 
 
 async def _weights(client: AsyncClient, run: str, *, is_resumed: bool) -> object:
-    while not (job := await client.get_job("train", run)).ended_ms:
+    while not (job := await client.jobs.get("train", run=run)).ended_ms:
         await asyncio.sleep(0.5)
     logs = [await client.jobs.logs(run, "train", rank=rank) for rank in (0, 1)]
     assert job.state == "COMPLETED", (job, logs)

@@ -32,7 +32,7 @@ async def fill(cluster: Cluster, *, runs: int) -> None:
             jobs = [TitanJob("a", command="true", worker_tags="NOBODY")]
             labels = {"n": str(number)}
             run = await cluster.client.runs.submit(f"batch-{number % 5}", jobs, labels=labels)
-            await cluster.client.cancel(run)
+            await cluster.client.runs.cancel(run)
 
     await asyncio.gather(*(submit() for _ in range(50)))
 

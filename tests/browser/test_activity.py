@@ -103,7 +103,7 @@ async def replay_takes_all_failed_jobs_and_shows_their_new_last_line(
     await visit(page, cluster, "/")
     await shown(page, ".last-line", "no table")
     said.write_text("no column")
-    await cluster.client.rerun_from(run, "j0")  # the run stays failed, and does not end
+    await cluster.client.jobs.rerun(run, "j0")  # the run stays failed, and does not end
     await shown(page, ".last-line", "no column")
     await cluster.wait_until(failures, lambda now: now == count + 1, timeout_s=20)
     await page.get_by_role("button", name="Rerun failed").click()

@@ -283,7 +283,9 @@ async def test_batches_are_applied_once_and_counted_through_a_failover(cluster, 
 
     calls, waiting = [new_run_id() for _ in range(9)], (job("mail", delay_ms=3_600_000),)
     for call in calls:
-        await client._submit(SubmitRun(run=call, name="mail", jobs=waiting, is_detached=True))
+        await client._session.submitter.submit(
+            SubmitRun(run=call, name="mail", jobs=waiting, is_detached=True)
+        )
     await visit(page, cluster, "/tasks/mail")
     await button(page, "Repair calls…").click()
     await page.get_by_label("Action").select_option("delayed")

@@ -235,7 +235,7 @@ async def a_secret_is_set_replaced_and_removed_and_never_shown(
     await page.get_by_label("Value").fill("hunter3-and-more")
     await page.get_by_role("button", name="Update").click()
     job = JobSpec(id="a", shell=b"true", secrets={"PG": "${{ secrets.PG }}"})
-    await cluster.client._write(SavePipeline(name="night", jobs=(job,)))
+    await cluster.client._session.write(SavePipeline(name="night", jobs=(job,)))
     await page.get_by_role("button", name="Delete").click()
     await shown(page, "dialog", "pipeline night")
     await page.get_by_role("dialog").get_by_role("button", name="Delete").click()
@@ -282,7 +282,7 @@ async def a_run_is_paused_with_a_reason_and_resumed(cluster: Cluster, page: Page
     await page.get_by_role("button", name="Resume").click()
     await page.get_by_role("button", name="Pause").wait_for()
     assert not await cluster.client.runs.pauses()
-    await cluster.client.cancel(run)
+    await cluster.client.runs.cancel(run)
 
 
 async def refusing() -> web.Response:
@@ -300,7 +300,7 @@ async def a_channel_is_tried_and_says_what_came_back(cluster: Cluster, page: Pag
         await shown(page, "table.rows", "quiet 22:00-07:00")
         await page.get_by_role("button", name="Test").click()
         await shown(page, "#main", "404 Not Found: no_service")
-        await cluster.client.set_channel("ops", hook.url, on={"failed": 0}, digest="24h")
+        await cluster.client.channels.set("ops", hook.url, on={"failed": 0}, digest="24h")
         tolerated = {"id": "lint", "command": "false", "allow_failure": True}
         cause = {"id": "build", "command": "false", "depends_on": ["lint"]}
         run = await deploy(cluster, write_pipeline(cluster.data / "f.yaml", [tolerated, cause]))
@@ -352,7 +352,7 @@ async def test_every_page_fits_a_phone_passes_axe_and_shows_no_html(
     timing = {"cron": "*/10 * * * *", "pipeline": "a-pipeline-with-a-rather-long-name-of-its-own"}
     await change(cluster, "PUT", "/api/v1/schedules/new", timing)
     mail = (declared("mail", delay_ms=3_600_000),)
-    await cluster.client._submit(
+    await cluster.client._session.submitter.submit(
         SubmitRun(run=new_run_id(), name="mail", jobs=mail, is_detached=True)
     )
     long = "x" * 100
@@ -365,8 +365,8 @@ async def test_every_page_fits_a_phone_passes_axe_and_shows_no_html(
         {"id": "confirm", "type": "gate"},
     ]  # fmt: skip
     await cluster.client.store.set(long, long * 3)
-    await cluster.client.set_channel("c" * 100, "https://hooks.example/x", on={"late": 3_600_000})
-    await cluster.client.set_secret("S" * 100, "hidden", pipelines=["x-night"] * 9)
+    await cluster.client.channels.set("c" * 100, "https://hooks.example/x", on={"late": 3600})
+    await cluster.client.secrets.set("S" * 100, "hidden", pipelines=["x-night"] * 9)
     path = write_pipeline(cluster.data / "wide.yaml", jobs, name=long)
     run = await deploy(cluster, path)
     busy = [{"id": "agent", "command": "sleep 600"}, {"id": "refund", "type": "gate"}]
@@ -374,7 +374,7 @@ async def test_every_page_fits_a_phone_passes_axe_and_shows_no_html(
     for place in (f"/runs/{asking}", "/runs?name=support"):
         await visit(page, cluster, place)
         await shown(page, "#main .badge", "needs approval")
-    await cluster.client.cancel(asking)
+    await cluster.client.runs.cancel(asking)
     said = ["Traceback:", "  at one", "", HOSTILE]
     printing = ["printf", "%s\\n%s\\n%s\\n\\033[31m%s\\033[0m\\n", *said]
     job = {"id": "a", "command": printing, "env": {"X": HOSTILE}}

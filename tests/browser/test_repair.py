@@ -61,7 +61,7 @@ async def test_failed_runs_take_the_fix_and_bad_items_are_skipped(cluster, page)
 
     for _ in range(3):
         jobs = (job("mail", delay_ms=3_600_000),)
-        await cluster.client._submit(
+        await cluster.client._session.submitter.submit(
             SubmitRun(run=new_run_id(), name="mail", jobs=jobs, is_detached=True)
         )
     await visit(page, cluster, "/runs")

@@ -151,7 +151,7 @@ async def a_volume_is_deleted_only_after_its_service_has_stopped(page, cluster: 
     assert (await cluster.client.services.get("db")).attempt
     with pytest.raises(AssertionError, match="is in use by 'db'"):
         await change(cluster, "DELETE", "/api/v1/volumes/pgdata?dry_run=true")
-    await cluster.client.stop_service("db")
+    await cluster.client.services.stop("db")
     await cluster.wait_until(
         cluster.client.volumes.list, lambda found: not found[0].run, timeout_s=60
     )

@@ -355,12 +355,14 @@ async def invite_and_remove(page, client) -> str:
     """An admin invites bob, and removes ann with her schedule. Returns the invitation."""
     dialog = page.get_by_role("dialog")
     await client.users.set("root", role="admin", password="correct horse")
-    await client._write(SavePipeline(name="p", jobs=(JobSpec(id="a", shell=b"true"),)))
+    await client._session.write(SavePipeline(name="p", jobs=(JobSpec(id="a", shell=b"true"),)))
     await dialog.get_by_label("name").fill("root")
     await dialog.get_by_label("password").fill("correct horse")
     await page.keyboard.press("Enter")
     await page.get_by_role("button", name="Sign out root").wait_for()
-    await client._write(SetSchedule(name="s", pipeline="p", spec=ScheduleSpec(cron="@yearly")))
+    await client._session.write(
+        SetSchedule(name="s", pipeline="p", spec=ScheduleSpec(cron="@yearly"))
+    )
     await page.get_by_role("link", name="Users").click()
     await invite(page, "bob", role="submitter", namespaces="research, prod=viewer")
     token = await dialog.get_by_label("Token").input_value()

@@ -195,7 +195,7 @@ async def a_gate_takes_its_form_and_the_role_that_was_said(cluster: Cluster, pag
     await page.get_by_role("dialog", name="Reject ship?").get_by_text("Cancel").click()
     await approve.click()
     await shown(page, ".run-head .badge", "completed")
-    (decision,) = (await cluster.client.get_job("ship", run)).decisions
+    (decision,) = (await cluster.client.jobs.get("ship", run=run)).decisions
     assert (decision.by, decision.role) == ("intern", "lead")
     assert await cluster.client.jobs.output(run, "ship") == {"size": 7, "colour": "blue"}
 

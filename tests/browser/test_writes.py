@@ -87,7 +87,7 @@ async def values_and_run_again(cluster, page, file) -> None:
     await button(page, "Run").click()
     await page.wait_for_url("**/runs/*")
     first = page.url.rpartition("/")[2]
-    await client.add_jobs(first, [TitanJob("mail", command="true")])
+    await client.jobs.add(first, [TitanJob("mail", command="true")])
     await button(page, "Run again").click()
     await page.wait_for_url(lambda url: first not in url)
     again = (await get(cluster, page, f"runs/{page.url.rpartition('/')[2]}/source"))["pipeline"]
@@ -177,7 +177,7 @@ async def settings(cluster, page, file) -> None:
     await page.get_by_label("Value").evaluate(PASTE, "first line\nsecond line\n")
     assert (await sent())["value"] == "first line\nsecond line\n"
 
-    await cluster.client.set_team("ml", share=3, quota="gpus=8,slots=64")
+    await cluster.client.namespaces.set("ml", share=3, quotas="gpus=8,slots=64")
     await visit(page, cluster, "/teams")
     await shown(page, "table.rows", "0 of 8 gpus")
     await page.get_by_label("Name", exact=True).fill("ml")
@@ -189,6 +189,6 @@ async def settings(cluster, page, file) -> None:
     await visit(page, cluster, "/services")
     await button(page, "Stop…").click()
     await shown(page, "dialog", "Stop web?")
-    assert not (await cluster.client.get_job("web", run)).ended_ms
+    assert not (await cluster.client.jobs.get("web", run=run)).ended_ms
     await button(page.get_by_role("dialog"), "Stop").click()
     await run.wait(60)

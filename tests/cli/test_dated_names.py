@@ -40,9 +40,9 @@ def test_a_file_that_is_run_for_a_date_names_the_command_that_counts(
         )
         schedules = SimpleNamespace(list=AsyncMock(return_value=[]))
 
-        async def _read(self, *_):
-            if not is_saved:
-                raise NotFound("no such pipeline")
+        _session = SimpleNamespace(
+            read=AsyncMock(side_effect=None if is_saved else NotFound("no such pipeline"))
+        )
 
     file = tmp_path / "src.yaml"
     file.write_text("name: src\nparameters: {to: x}\njobs: [{id: a, command: x}]")

@@ -58,7 +58,9 @@ def test_a_sync_uploads_a_shared_project_first_and_the_other_files_together() ->
         active.remove(loaded)
 
     files = [mock.Mock(save=SimpleNamespace(bundle="project")) for _ in range(20)]
-    asyncio.run(_upload(mock.Mock(_bundled=bundled), files))
+    client = mock.Mock()
+    client._session.submitter.bundled = bundled
+    asyncio.run(_upload(client, files))
     assert (counts[0], max(counts), len(counts)) == (1, 8, 20)
 
 
@@ -69,7 +71,7 @@ def test_status_names_a_silent_master_that_the_leader_does_not_list(
     masters = MasterInfo(id="a", address="m1:1", role="leader"), MasterInfo(id="", address="m2:1")
     cluster = ClusterInfo(cluster_id="c", leader="m1:1", masters=masters)
     attention = SimpleNamespace(items=[SimpleNamespace(subject=listed)])
-    monkeypatch.setattr(ask, "look", lambda _: (attention, cluster, [], [], [], mock.Mock()))
+    monkeypatch.setattr(ask, "run", lambda _: (attention, cluster, [], [], [], mock.Mock()))
     monkeypatch.setattr("titan.cli.monitor.jobs.print_attention", mock.Mock())
     _overview()
     first, _, rest = capsys.readouterr().out.partition("\n")

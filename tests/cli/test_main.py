@@ -52,7 +52,7 @@ def test_help_imports_no_command_and_nothing_heavy() -> None:
 def test_commands_that_only_look_load_nothing_that_submits_or_draws() -> None:
     code = (
         "import sys, titan.cli.monitor.jobs, titan.cli.monitor.logs, titan.cli.monitor.runs;"
-        "import titan.sdk.reading;"
+        "import titan.sdk.async_client;"
         "heavy = ('rich', 'aiohttp', 'cryptography', 'titan.sdk.runs', 'titan.project.bundle', 'yaml');"
         "sys.exit(','.join(name for name in heavy if name in sys.modules) or 0)"
     )

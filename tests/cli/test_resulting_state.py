@@ -133,7 +133,7 @@ def test_a_paused_pipeline_says_so_and_its_runs_can_be_listed(cluster, titan, cl
     assert ["free", "active"] in rows
     held, _free = (client.pipelines.run(name).id for name in ("held", "free"))
     assert [one.id for one in client.runs.list(state="paused")] == [held]
-    as_over_http = client._there()._read(ListRuns(state="PAUSED"), list[RunView])
+    as_over_http = client._there()._session.read(ListRuns(state="PAUSED"), list[RunView])
     assert [one.id for one in client._call(as_over_http)] == [held]
     assert titan("runs", "cancel", "--run", held).code == 0
     assert client.runs.get(held).state == "CANCELLED"

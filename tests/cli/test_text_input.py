@@ -62,7 +62,7 @@ def test_a_single_value(saved, monkeypatch, command, text, expected):
     monkeypatch.setattr("titan.sdk.access.user_command", client.user_command)
     for method in (
         client.user_command,
-        client.set_secret,
+        client.secrets._put,
         client.cluster.sso.set,
         client.triggers.test,
     ):

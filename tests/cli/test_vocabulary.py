@@ -18,7 +18,7 @@ from titan.cli.monitor.graph import shown_edit
 from titan.errors import Conflict, InvalidSpec, NotFound, UserError
 from titan.sdk import TitanClient, TitanJob
 from titan.sdk.listing import one_named, selected
-from titan.sdk.schedules import read_schedule
+from titan.sdk.nouns.schedules import read_schedule
 
 
 @pytest.fixture

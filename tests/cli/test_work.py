@@ -154,17 +154,17 @@ def left(path: str, digest: str) -> _FileSet:
 @pytest.mark.parametrize(("digests", "together"), [("aa", True), ("ab", False)])
 async def test_copies_do_not_overwrite_each_others_files(digests, together, capsys) -> None:
     client = AsyncMock()
-    client._download_files.return_value = []
-    client._file_sets.return_value = [left("r.txt", one) for one in digests]
+    client._session.artifacts.download.return_value = []
+    client._session.artifacts.file_sets.return_value = [left("r.txt", one) for one in digests]
     await download_outputs(client, "r-1", sent={})
-    assert client._download_files.call_args.kwargs["together"] is together
+    assert client._session.artifacts.download.call_args.kwargs["together"] is together
     assert ("r.txt" in capsys.readouterr().err) is not together
 
 
 async def test_local_files_that_the_job_has_deleted_are_named(here, capsys) -> None:
     client = AsyncMock()
-    client._download_files.return_value = []
-    client._file_sets.return_value = [left("out/new", "a")]
+    client._session.artifacts.download.return_value = []
+    client._session.artifacts.file_sets.return_value = [left("out/new", "a")]
     sent = dict.fromkeys(("out/new", "out/stale", "other"))
     (here / "out").mkdir()
     for name in sent:

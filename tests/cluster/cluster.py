@@ -112,7 +112,7 @@ class Cluster:
         await self.wait_until(
             look, lambda states: states.count("online") == len(self.workers), timeout_s=timeout_s
         )
-        await self.client._transport.cluster_version()
+        await self.client._session.transport.cluster_version()
 
     async def wait_http(self) -> None:
         """Until every master serves HTTP. Workers can be online before the slowest master does."""
@@ -189,7 +189,7 @@ class Cluster:
 
     async def jobs(self, run: str) -> dict[str, JobView]:
         """The jobs of a run by id."""
-        return {str(job.id): job for job in await self.client.list_jobs(run)}
+        return {str(job.id): job for job in await self.client.jobs.list(run)}
 
     async def list_workers(self) -> list[WorkerView]:
         return await self.client.workers.list()

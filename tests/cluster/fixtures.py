@@ -199,7 +199,7 @@ async def _end_all_work(cluster: Cluster) -> None:
         for run in await client.runs.list(sys.maxsize):
             if not run.over:
                 with contextlib.suppress(Conflict):  # it has just ended
-                    await client.cancel(run.id)
+                    await client.runs.cancel(run.id)
         return [(one.state, one.running) for one in await client.workers.list()]
 
     if all(worker.is_alive for worker in cluster.workers):

@@ -350,6 +350,7 @@ def _preload() -> None:
 
     for module in pkgutil.walk_packages(titan.cli.__path__, "titan.cli."):
         importlib.import_module(module.name)
+    importlib.import_module("titan.sdk.preload")
     resolve_types()
     for endpoint in ENDPOINTS:  # `re` keeps the compiled patterns
         web.UrlDispatcher().add_resource(_any_name(endpoint.path))

@@ -185,14 +185,14 @@ class Fleet:
             job = order.spec.id
             claim = f"{self.label}-{job}"
             acquire = AcquireLock(name=f"lock/{job}", claim=claim, ttl_ms=600_000)
-            token, _ = await self.client._write(acquire, attempt=order.attempt)
+            token, _ = await self.client._session.write(acquire, attempt=order.attempt)
             assert token, f"the lock of {job} is not free"
             put = KvPut(
                 key=f"who/{job}", value=self.label.encode(), lock=f"lock/{job}", token=token
             )
             output = SetOutput(value=json.dumps(self.label).encode())
             batch = CommitEffects(effects=(put, output))
-            await self.client._write(batch, attempt=order.attempt)
+            await self.client._session.write(batch, attempt=order.attempt)
 
         return {"lived": len(await self.each(one))}
 
@@ -205,7 +205,7 @@ class Fleet:
             job = order.spec.id
             for kind, command in effects(order.run, job, self.label, seqs[job]).items():
                 try:
-                    await self.client._write(command, attempt=order.attempt)
+                    await self.client._session.write(command, attempt=order.attempt)
                     answer = "accepted"
                 except Conflict as error:
                     answer = error.reason

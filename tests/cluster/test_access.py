@@ -68,28 +68,28 @@ jobs:
             await site.run("run", "--", "grep", text, "g", person="bo")
     al, bo, worker = map(site.client, ("al", "bo", "w1"))
     digest = hashlib.sha256(b"private").hexdigest()
-    assert (await bo._load(digest), bo.namespace) == (b"private", "b")
-    for request in (worker._load(digest), worker.store.get("k"), worker.get_fleet()):
+    assert (await bo._session.blobs.load(digest), bo.namespace) == (b"private", "b")
+    for request in (worker._session.blobs.load(digest), worker.store.get("k"), worker.get_fleet()):
         with pytest.raises(AccessDenied, match="only what its attempts need"):
             await request
 
     # Another namespace needs the content, not just the digest.
     with pytest.raises(NotFound):
-        await al._load(digest)
+        await al._session.blobs.load(digest)
     publish = PublishArtifact(key="k", digest=digest, name="f", mode=0o644)
     with pytest.raises(Conflict, match="upload it first"):
-        await al._write(publish)
+        await al._session.write(publish)
     with pytest.raises(Conflict, match="does not match"):
-        await al._put(digest, 7, lambda: io.BytesIO(b"a guess"))
-    await al._put(digest, 7, lambda: io.BytesIO(b"private"))
-    await al._write(publish)
+        await al._session.blobs.put(digest, 7, lambda: io.BytesIO(b"a guess"))
+    await al._session.blobs.put(digest, 7, lambda: io.BytesIO(b"private"))
+    await al._session.write(publish)
 
     # An artifact can still be downloaded if it is deleted after the lookup.
     colleague = site.client("ann", namespace="a")
     await colleague.artifacts.publish("k", password)
-    seen = await al._read(GetArtifact(key="k"), ArtifactView)
+    seen = await al._session.read(GetArtifact(key="k"), ArtifactView)
     await colleague.artifacts.delete("k")
-    assert await al._load(seen.digest) == password.read_bytes()
+    assert await al._session.blobs.load(seen.digest) == password.read_bytes()
 
     # A master of another cluster in the list is skipped.
     async with one_master(tmp_path / "wiped", tls=True) as wiped:
@@ -100,7 +100,7 @@ jobs:
     # A cloned worker uses its new token, and is bound by it.
     shutil.copytree(tmp_path / "w1" / "tls", tmp_path / "clone" / "tls")
     await site.start(
-        "clone", "worker", "--token", await ann.create_join_token("worker", namespaces="a")
+        "clone", "worker", "--token", await ann.tokens.create("worker", in_namespaces="a")
     )
     await site.until("workers", says="accepts only jobs of a")
 
@@ -123,7 +123,7 @@ jobs:
 
 async def test_a_backup_restores_with_its_recovery_key_after_rotations(site, tmp_path):
     ann, key, backups = site.client("ann"), tmp_path / "key", tmp_path / "backups"
-    await ann.set_secret("S", "a secret value")
+    await ann.secrets.set("S", "a secret value")
     stale = shutil.copy(tmp_path / "m1" / "keyring.json", tmp_path / "stale")
     await site.run("cluster", "recovery-key", "create", "--output", key)
     await ann.secrets.rotate()

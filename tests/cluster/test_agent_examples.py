@@ -108,7 +108,7 @@ async def test_both_agents_outlive_leader_and_workers_and_repeat_no_call(
     reused: Cluster, model: Model, tmp_path: Path
 ) -> None:
     client = reused.client
-    await client.set_secret("MODEL_KEY", "sk-of-the-test")
+    await client.secrets.set("MODEL_KEY", "sk-of-the-test")
     async with (
         started(f"{CODER} --url {model.url} --secret MODEL_KEY", reused, tmp_path) as coder,
         started(f"{RESEARCH} --url {model.url}", reused, tmp_path) as research,
@@ -130,7 +130,7 @@ async def test_both_agents_outlive_leader_and_workers_and_repeat_no_call(
     assert sum(one.units["tokens"] for one in await client.budgets.list()) == sum(model.tokens)
     assert "Bearer sk-of-the-test" in model.keys
     for job in ("coder", "research"):
-        assert (await client.get_job(job)).attempts > 1
+        assert (await client.jobs.get(job)).attempts > 1
 
 
 async def test_a_no_merges_nothing_and_a_small_budget_still_gives_an_answer(

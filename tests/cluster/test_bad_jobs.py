@@ -130,7 +130,7 @@ async def test_a_job_that_was_cancelled_before_it_began_has_an_empty_log(
         await single.wait_over(await deploy(single, write_pipeline(path, short)), timeout_s=30)
         run = await deploy(single, write_pipeline(path, long))
         live, printed = await single.wait_until(look, lambda seen: len(seen[1]) == 2, timeout_s=20)
-        await single.client.cancel(run)
+        await single.client.runs.cancel(run)
         await single.wait_over(run, timeout_s=20)
         if live > 2:
             break

@@ -27,8 +27,9 @@ from titan.api.runs import SubmitRun
 from titan.cli import local
 from titan.errors import Conflict, ConnectionLost, TimedOut
 from titan.integrations.futures import TitanExecutor
-from titan.sdk import AsyncClient, CallFailed, OpenRun, TitanClient, TitanJob, pipeline, task
+from titan.sdk import CallFailed, OpenRun, TitanClient, TitanJob, pipeline, task
 from titan.sdk.open_runs import sender
+from titan.sdk.session import Session
 from titan.testing.cluster import SharedCluster
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(120)]
@@ -91,7 +92,7 @@ def test_an_exception_passes_through_a_parent_task(client, calls) -> None:
 
 
 def test_an_exception_keeps_its_class_and_loses_its_secret(client, calls) -> None:
-    client.set_secret("API_KEY", "hunter2-hunter2")
+    client.secrets.set("API_KEY", "hunter2-hunter2")
     with pytest.raises(CallFailed, match=r"KeyError: '\*\*\*'") as caught:
         client.submit(calls.leak).result()
     assert (type(caught.value.exception), caught.value.exception.args) == (KeyError, ("*" * 15,))
@@ -208,7 +209,7 @@ def test_open_runs_and_streams_are_in_http_metrics_and_the_cli(shared, client, c
                 assert cli.stdout.readline() == '{"x": 1}\n'
                 path = f"/api/v1/runs/{run}/jobs/rows-2/items?namespace={client.namespace}"
                 page, metrics = json.loads(get(shared, path)), get(shared, "/metrics")
-                assert client.get_job("rows-2", run).stream_batches == 1
+                assert client.jobs.get("rows-2", run=run).stream_batches == 1
             finally:
                 client.store.set("shown", "1")
             assert (cli.stdout.read(), cli.wait()) == ('{"x": 2}\n', 0)
@@ -248,9 +249,9 @@ def test_a_key_covers_map_and_an_explicit_scheduled_time(client, calls, tmp_path
 def test_a_key_never_mixes_in_the_parts_of_an_interrupted_submission(
     client, calls, monkeypatch
 ) -> None:
-    write = AsyncClient._write
+    write = Session.write
 
-    async def interrupted(self: AsyncClient, command: Any, **how: Any) -> Any:
+    async def interrupted(self: Session, command: Any, **how: Any) -> Any:
         if isinstance(command, SubmitRun):
             assert command.parts
             raise ConnectionLost("interrupted")
@@ -258,7 +259,7 @@ def test_a_key_never_mixes_in_the_parts_of_an_interrupted_submission(
 
     monkeypatch.setattr(submission, "STAGE_JOBS_MAX", 2)
     with monkeypatch.context() as patch:
-        patch.setattr(AsyncClient, "_write", interrupted)
+        patch.setattr(Session, "write", interrupted)
         with pytest.raises(ConnectionLost):
             client.map(calls.later, [7, 8, 9], idempotency_key="parts")
     assert [one.x for one in client.map(calls.later, [1, 2, 3], idempotency_key="parts")] == [
@@ -301,7 +302,7 @@ def test_calls_keep_their_task_and_their_own_job(client, calls) -> None:
         assert (first.result(30), second.result(30)) == (calls.Point(1), calls.Point(2))
         bound = functools.partial(calls.later.options(id="bound"), 3)
         assert executor.submit(bound).result() == calls.Point(3)
-    assert client.get_job("bound-3", executor.run_ids[0]).state == "COMPLETED"
+    assert client.jobs.get("bound-3", run=executor.run_ids[0]).state == "COMPLETED"
 
 
 def test_no_future_hangs_when_a_callback_stops_the_sending_thread(client, calls) -> None:

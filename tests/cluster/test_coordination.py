@@ -40,7 +40,7 @@ async def test_a_task_is_told_by_the_command_line_and_what_it_does_is_shown(
         return out if code == 0 else err
 
     async def progress() -> float | None:
-        return (await client.get_job("a", run)).progress
+        return (await client.jobs.get("a", run=run)).progress
 
     await shared.wait_until(progress, lambda seen: seen == 0.5, timeout_s=20)
     assert "50% half way" in await call("jobs", run.id)

@@ -72,7 +72,7 @@ async def test_a_dependent_pipeline_is_backfilled_by_its_own_name(shared: Cluste
 
 
 async def test_another_team_rebuilds_once_from_a_shared_table(shared: Cluster, tmp_path: Path):
-    client, home = shared.client, shared.client._transport.namespace
+    client, home = shared.client, shared.client._session.transport.namespace
     there = "--namespace", f"{home}-finance"
     jobs = [{"id": "load", "command": "true", "produces": "raw.sales"}]
     write_pipeline(up := tmp_path / "up.yaml", jobs, schedule={"cron": "@daily", "paused": True})

@@ -52,7 +52,7 @@ async def test_only_deadlocks_without_a_timeout_are_broken(tmp_path):
     made = Cluster(tmp_path / "cluster", masters=1, workers=1, slots=6)
     async with receiving() as hook, running(made, has_failed=lambda: True) as cluster:
         client = cluster.client
-        await client.set_channel("ops", hook.url)
+        await client.channels.set("ops", hook.url)
         timed = await client.runs.submit("timed", crossed("x", "y", timeout_s=170))
         endless = await client.runs.submit("endless", crossed("a", "b", timeout_s=0))
         threaded = await client.runs.submit("threaded", [TitanJob("parent", script_content=THREAD)])

@@ -191,9 +191,9 @@ async def test_a_failed_pipeline_is_examined_fixed_and_continued(shared, tmp_pat
     assert code == 0, said
     assert await client.jobs.logs(run, "train") == f"{inputs} saved\n"  # Its checkpoint stays.
     assert await client.jobs.logs(run, "report") == "new\n"
-    first, second, third = (await client.get_job("train", run)).code
+    first, second, third = (await client.jobs.get("train", run=run)).code
     assert first == second != third
-    assert await client._local_changes(run, project) == []
+    assert await client._session.code.local_changes(run, project) == []
 
 
 async def test_new_code_keeps_the_input_of_a_command(shared, tmp_path):
@@ -206,9 +206,9 @@ async def test_new_code_keeps_the_input_of_a_command(shared, tmp_path):
         await local(forks.program(), *words, input="piped\n", cwd=project, env=env_of(shared))
     ).strip()
     await shared.client.runs.wait(run)
-    assert await shared.client._local_changes(run, project) == []
+    assert await shared.client._session.code.local_changes(run, project) == []
     (project / "s.sh").write_text("cat data -\n")
-    await shared.client.rerun(run, code=project)
+    await shared.client.runs.rerun(run, code=project)
     await shared.client.runs.wait(run)
     assert await shared.client.jobs.logs(run, "s") == "outside\npiped\n"
 

@@ -23,7 +23,7 @@ Path("tasks.py").write_text(Path("tasks.py").read_text().replace("raise Refused(
 rerun = subprocess.getstatusoutput(f"{sys.executable} -m titan rerun {bad.id} --code .")
 assert rerun[0] == 0, rerun
 assert client.future(bad.id).result() == Reply("b")
-print(json.dumps([len(client.get_job("answer", call.run_id).history) for call in (bad, good)]))
+print(json.dumps([len(client.jobs.get("answer", run=call.run_id).history) for call in (bad, good)]))
 """
     assert await contract.run(shared, tmp_path, main) == [3, 1]
 

@@ -68,7 +68,7 @@ async def test_small_files_come_with_results_through_a_failover(tmp_path):
 
     async def last_file(run, hops):
         assert await run.wait(60) == "COMPLETED"
-        [file] = await cluster.client.download_artifacts(
+        [file] = await cluster.client.artifacts.download(
             run.id, f"j{hops - 1}", to=tmp_path / run.id
         )
         return await asyncio.to_thread(file.read_bytes)

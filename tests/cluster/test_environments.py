@@ -67,7 +67,7 @@ async def test_a_project_runs_as_it_is(single: Cluster, tmp_path) -> None:
     await wait_until(
         lambda: metrics(single), lambda text: "\ntitan_environments 2\n" in text, timeout_s=20
     )
-    removed = (await single.client.remove_environments(None)).environments
+    removed = (await single.client.environments.delete(None)).environments
     (entry,) = await single.client.audit(kind="environment")
     assert (entry.action, len(removed)) == ("environment.remove", 2)
     assert removed[0].id in entry.object
@@ -92,10 +92,10 @@ async def test_a_project_runs_as_it_is(single: Cluster, tmp_path) -> None:
     handle = await single.client.runs.submit("slow", [job])
 
     async def reason() -> str:
-        return (await single.client.get_job("a", handle.id)).reason
+        return (await single.client.jobs.get("a", run=handle.id)).reason
 
     await single.wait_until(reason, lambda text: "running its setup" in text, timeout_s=30)
     assert (await single.client.jobs.why(handle.id, "a")).code == "building"
     go.touch()
     await single.wait_until(reason, lambda text: not text, timeout_s=30)
-    await single.client.cancel(handle.id)
+    await single.client.runs.cancel(handle.id)

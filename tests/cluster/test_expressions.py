@@ -124,9 +124,9 @@ jobs:
     assert found[0].message == "64 and 65?"
     jobs = await shared.jobs(run)
     assert jobs["much"].reason.startswith("resources: slots must be a number such as 1")
-    command = (await shared.client.get_job("file", run)).command
+    command = (await shared.client.jobs.get("file", run=run)).command
     assert command.startswith("echo $TITAN_ITEM > 'x 1'.txt")
-    await shared.client.cancel(run)
+    await shared.client.runs.cancel(run)
 
 
 async def test_the_examples_of_the_page_do_what_it_says(shared: Cluster, tmp_path: Path) -> None:
@@ -136,10 +136,10 @@ async def test_the_examples_of_the_page_do_what_it_says(shared: Cluster, tmp_pat
     (tmp_path / "load.yaml").write_text(example)
     run = str(await shared.client.runs.submit_yaml(tmp_path / "load.yaml"))
     assert (await shared.wait_over(run, timeout_s=20)).state == "COMPLETED"
-    view = await shared.client.get_job("load", run)
+    view = await shared.client.jobs.get("load", run=run)
     assert view.command == 'echo "loading 7000 rows of" monday'
     count = TitanJob("count", command="echo '{\"rows\": 7000}' > $TITAN_OUTPUT")
     load = TitanJob("load", command=["echo", count.output("rows")], depends_on=["count"])
     run = str(await shared.client.runs.submit("load", [count, load]))
     assert (await shared.wait_over(run, timeout_s=20)).state == "COMPLETED"
-    assert (await shared.client.get_job("load", run)).command == "echo 7000"
+    assert (await shared.client.jobs.get("load", run=run)).command == "echo 7000"

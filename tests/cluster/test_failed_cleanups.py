@@ -31,12 +31,12 @@ async def test_a_failed_cleanup_is_listed_with_the_rerun_that_finishes_it(shared
     client = shared.client
     run = await client.runs.submit_job(TitanJob("book", script_content=PROGRAM, retries=0))
     await wait_until(
-        lambda: client.get_job("book", run),
+        lambda: client.jobs.get("book", run=run),
         lambda job: job.reason.startswith("suspended"),
         timeout_s=70,
     )
     await client.store.set("down", "yes")
-    await client.cancel(run, clean_up=True)
+    await client.runs.cancel(run, clean_up=True)
     assert await run.wait(60) == "CANCELLED"
     (item,) = (one for one in (await client.get_attention()).items if one.run == run.id)
     await client.store.delete("down")

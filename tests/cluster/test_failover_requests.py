@@ -359,7 +359,7 @@ async def test_a_secret_reaches_jobs_and_no_file_of_master_worker_or_backup(
     hint = f"titan secrets set PW --namespace {client.namespace}"
     assert late.reason == f"could not start: secret PW not found; set it: {hint}"
 
-    await client.set_secret("PW", VALUE)
+    await client.secrets.set("PW", VALUE)
     backup = tmp_path / "backup" / "state"
     backup.parent.mkdir()
     whole = ("backups", "create", "--to", str(backup.with_name("whole")))

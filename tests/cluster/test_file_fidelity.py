@@ -88,8 +88,8 @@ async def test_artifacts_keep_links_and_times_and_survive_a_failure(
     assert await logs("part") == "code\ncode\n", said
     assert await logs("merge") == "red\nhalf\nslow\n", said
     assert await logs("resume") == "2000\n"
-    assert (await shared.client.get_job("red")).reason == "exit code 3"
-    assert (await shared.client.get_job("half")).state == "FAILED"
+    assert (await shared.client.jobs.get("red")).reason == "exit code 3"
+    assert (await shared.client.jobs.get("half")).state == "FAILED"
     assert (project / "a.xml").read_text() == "red\n"
     assert (project / "m300/.bin/cli").readlink() == Path("../alias/cli")
     assert (project / "m300/.bin/cli").stat().st_mtime == 1000
@@ -133,7 +133,7 @@ async def test_a_project_arrives_as_it_is_and_titan_run_says_what_does_not(
         "out, p.yaml",
     ):
         assert text in said
-    files = await client.download_artifacts(
+    files = await client.artifacts.download(
         re.findall(r"--run (r-\w+)", said)[0], to=project / "got"
     )
     assert [one.read_text() for one in files] == ["new\n", "changed\n"]

@@ -83,7 +83,7 @@ async def test_a_checkpoint_outlives_a_killed_worker_and_a_stopped_one(
         return next(one for one in impatient.workers if one.name == workers[job.worker])
 
     first = await where(1)
-    assert await impatient.client.get_artifact("model", tmp_path / "model") is not None
+    assert await impatient.client._session.artifacts.get("model", tmp_path / "model") is not None
     assert (tmp_path / "model").read_text() == "1"
     kill(first)
     second = await where(2)
@@ -107,7 +107,7 @@ async def test_an_upload_goes_on_where_it_was_when_its_master_dies_in_the_middle
         for _ in range(size // MIB):
             out.write(os.urandom(MIB))
     await reused.leader()
-    upload = asyncio.create_task(reused.client.upload_file(file))
+    upload = asyncio.create_task(reused.client.artifacts.upload(file))
 
     async def arrived() -> list[int]:
         partials = [reused.data / one.name / "blobs" / "partial" for one in reused.masters]
@@ -115,13 +115,13 @@ async def test_an_upload_goes_on_where_it_was_when_its_master_dies_in_the_middle
 
     await wait_until(arrived, lambda bytes_: min(bytes_) > 10 * MIB, timeout_s=30)
     assert not upload.done()
-    receiver = reused.client._transport._connection
+    receiver = reused.client._session.transport._connection
     assert receiver is not None
     kill(reused.masters[reused.addresses.index(receiver.remote)])
     digest = await asyncio.wait_for(upload, 60)
     assert digest == hashlib.sha256(file.read_bytes()).hexdigest()
     assert 0 < reused.client.bytes_uploaded < size, "the last try started over"
-    back = await reused.client.fetch_artifact(digest, tmp_path / "back")
+    back = await reused.client._session.artifacts.fetch(digest, tmp_path / "back")
     assert back is not None
     assert filecmp.cmp(back, file, shallow=False)
 
@@ -171,8 +171,12 @@ async def test_jobs_hand_files_on_and_a_flipped_byte_or_a_lost_worker_loses_none
         damage_packed(reused.data / reused.masters[number].name, digest)
     for number, master in enumerate(reused.masters):
         async with AsyncClient(master.address) as client:
-            client._transport._prefer_leader = lambda connection, _: asyncio.sleep(0, connection)
-            back = await client.fetch_artifact("build:dist/a.whl", tmp_path / f"{number}", run)
+            client._session.transport._prefer_leader = lambda connection, _: asyncio.sleep(
+                0, connection
+            )
+            back = await client._session.artifacts.fetch(
+                "build:dist/a.whl", tmp_path / f"{number}", run
+            )
             assert back is not None
             assert back.read_bytes() == b"wheel\n"
     await wait_until(everywhere, all, timeout_s=20)
@@ -192,7 +196,9 @@ async def test_jobs_hand_files_on_and_a_flipped_byte_or_a_lost_worker_loses_none
     lines = await reused.client.runs.search_logs(run, "el")
     assert [tuple(line) for line in lines] == [("use", "wheel")]
     assert await reused.client.jobs.logs(run, "use", since=time.time() + 60) == ""
-    back = await reused.client.fetch_artifact("build:dist/deep/b.whl", tmp_path / "b", run)
+    back = await reused.client._session.artifacts.fetch(
+        "build:dist/deep/b.whl", tmp_path / "b", run
+    )
     assert back is not None
     assert back.read_bytes() == b"x\n"
 
@@ -215,7 +221,7 @@ async def test_thousands_of_files_and_a_log_of_many_pieces_arrive_whole(
     here = tmp_path / "got" / "d"
     here.mkdir(parents=True)
     (here / "empty").write_text("of an earlier run")
-    assert len(await reused.client.download_artifacts(run, "make", to=here.parent)) == 2502
+    assert len(await reused.client.artifacts.download(run, "make", to=here.parent)) == 2502
     assert all((here / f"{n % 2}/{n}").read_text() == f"{n % 2000}\n" for n in range(1, 2501))
     assert (here / "large").read_text().split() == [str(n) for n in range(1, 1_300_001)]
     assert ((here / "empty").read_text(), (here / "empty").stat().st_mode & 0o777) == ("", 0o751)

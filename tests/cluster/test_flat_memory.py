@@ -113,7 +113,7 @@ async def test_without_tls(tmp_path):
     async with counted(tmp_path, workers=1) as (cluster, census):
         await cluster.wait_ready(timeout_s=60)
         client = cluster.client
-        await client.set_retention(runs=1)
+        await client.cluster.retention.set(runs=1)
 
         @asynccontextmanager
         async def runs():
@@ -162,7 +162,7 @@ async def test_with_tls(tmp_path, monkeypatch):
         await enroll(ann, token, role="admin", masters=cluster.addresses, name="ann", hosts=())
         monkeypatch.setenv("TITAN_CREDENTIALS", str(ann.folder))
         async with AsyncClient(cluster.addresses) as client:
-            token = await client.create_access_token("ann")
+            token = await client.tokens.create("ann")
         await check_flat(census, connections(cluster))
         headers = {"Authorization": f"Bearer {token}"}
         await check_flat(census, visits(f"https://{master.http}", headers=headers))

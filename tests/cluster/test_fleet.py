@@ -163,7 +163,7 @@ async def a_local_pool_keeps_its_size_through_a_leaders_death(cluster: Cluster) 
 async def test_a_webhook_is_called_again_after_a_leaders_death_with_one_effect(
     cluster: Cluster, hook: Hook, tmp_path: Path
 ) -> None:
-    await cluster.client.set_secret("FLEET", SECRET)
+    await cluster.client.secrets.set("FLEET", SECRET)
     await call(
         cluster, "pools", "set", "cards", "--provider", "webhook", "--url", hook.url,
         "--tag", "GPU", "--max", "1", "--idle-timeout", "1", "--secret-name", "FLEET",

@@ -32,7 +32,7 @@ async def call(cluster: Cluster, *arguments: str, code: int = 0) -> str:
 
 async def until_waiting(cluster: Cluster, run: str, gate: str) -> None:
     async def look() -> str:
-        return (await cluster.client.get_job(gate, run)).state
+        return (await cluster.client.jobs.get(gate, run=run)).state
 
     await cluster.wait_until(look, lambda state: state == "WAITING", timeout_s=20)
 
@@ -44,7 +44,7 @@ async def test_the_gate_after_a_job_is_decided_by_the_name_of_the_job(shared: Cl
     ]
     run = (await shared.client.runs.submit("release", jobs)).id
     await until_waiting(shared, run, "hitl-gate-build")
-    assert (await shared.client.get_job("deploy")).state == "PENDING"
+    assert (await shared.client.jobs.get("deploy")).state == "PENDING"
     shown = json.loads(await call(shared, "gates", "--json"))
     assert [(one["run"], one["id"], one["message"]) for one in shown] == [
         (run, "hitl-gate-build", "Deploy it?")

@@ -91,7 +91,7 @@ async def test_an_upgrade_is_held_rolled_back_and_finalized(tmp_path, old):
         assert (await operator.run("finalize", "--allow-older-workers"))[0] == Conflict.exit_code
         assert await operator.follow(until="finalize") == ["master", "master", "worker"]
 
-        await client._ask(TakeSnapshot(), SnapshotTaken)  # 0.7.0 has to open it
+        await client._session.ask(TakeSnapshot(), SnapshotTaken)  # 0.7.0 has to open it
         assert await operator.version() == 12
 
         assert await operator.follow("--rollback", until="none") == ["worker", *["master"] * 3]

@@ -125,7 +125,7 @@ class Site:
         (self.runs[name],) = runs - set(self.runs.values())
 
     async def job(self, name):
-        return await self.client.get_job("program", self.runs[name])
+        return await self.client.jobs.get("program", run=self.runs[name])
 
     async def suspended(self, name, *, times):
         job = await wait_until(
@@ -345,7 +345,7 @@ from titan.spec.model import JobSpec
 me = current()
 if me.number == 1:
     old = JobSpec(id="a.f.0123456789ab", argv=(b"true",), edition=1)
-    me._call(me._there()._write(AddJobs(run=me.run, jobs=(old,))))
+    me._call(me._there()._session.write(AddJobs(run=me.run, jobs=(old,))))
     raise SystemExit(1)
 step("next", bool)
 """

@@ -42,7 +42,7 @@ async def test_a_command_is_strict_in_every_way_to_run_a_file(
     run = str(await shared.client.runs.submit_yaml(file))
     assert await ends(shared, run) == FAILED_ONCE
 
-    await shared.client.rerun(run)
+    await shared.client.runs.rerun(run)
     assert await ends(shared, run) == {"line": ("FAILED", 2), "stage": ("FAILED", 2)}
 
     await shared.client.pipelines.set("strict", file)
@@ -105,7 +105,7 @@ async def test_a_rerun_with_new_code_names_a_default_that_it_does_not_use(
     run = str(await shared.client.runs.submit_yaml(file))
     await shared.wait_over(run, timeout_s=60)
     file.write_text(text % 2)
-    await shared.client.rerun(run, code=file)
+    await shared.client.runs.rerun(run, code=file)
     warnings = [text for text in caplog.messages if text.endswith("[old_code]")]
     assert [re.findall(r"'\w+'|\d+", text) for text in warnings] == [["'rate'", "1", "2"]]
 

@@ -67,11 +67,11 @@ async def has_exited(pid: int) -> None:
 
 async def test_a_changed_secret_ends_only_the_idle_processes_that_hold_it(shared: Cluster) -> None:
     client = shared.client
-    await client.set_secret("OTHER", "other-value")
-    await client.set_secret("KEY", "first-value")
+    await client.secrets.set("OTHER", "other-value")
+    await client.secrets.set("KEY", "first-value")
     bystander = await call(shared, "with_other")
     for change in (
-        lambda: client.set_secret("KEY", "second-value"),
+        lambda: client.secrets.set("KEY", "second-value"),
         lambda: client.secrets.set("KEY", "second-value", pipelines=["*key*"]),
         lambda: client.secrets.delete("KEY"),
     ):
@@ -86,15 +86,15 @@ async def test_a_changed_secret_ends_only_the_idle_processes_that_hold_it(shared
 async def test_a_busy_process_finishes_its_call_and_then_exits(
     single: Cluster, tmp_path: Path, name: str
 ) -> None:
-    await single.client.set_secret("KEY", "first-value")
-    await single.client.set_secret("OTHER", "other-value")
+    await single.client.secrets.set("KEY", "first-value")
+    await single.client.secrets.set("OTHER", "other-value")
     gate = tmp_path / "gate"
     witness = await call(single, "with_other")
     busy = asyncio.create_task(call(single, name, str(gate)))
     await wait_until(
         lambda: asyncio.to_thread((tmp_path / "gate.reached").exists), bool, timeout_s=30
     )
-    await single.client.set_secret("KEY", "first-value")
+    await single.client.secrets.set("KEY", "first-value")
     await single.client.secrets.delete("OTHER")
     await has_exited(witness)  # The worker has learned of both changes by now.
     later = await call(single, name)
@@ -105,7 +105,7 @@ async def test_a_busy_process_finishes_its_call_and_then_exits(
 
 async def test_a_worker_that_was_disconnected_catches_up(single: Cluster) -> None:
     (master,), (worker,) = single.masters, single.workers
-    await single.client.set_secret("KEY", "first-value")
+    await single.client.secrets.set("KEY", "first-value")
     holder = await call(single, "with_key")
     worker.send(signal.SIGSTOP)
     kill(master)

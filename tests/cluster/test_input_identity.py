@@ -34,7 +34,7 @@ async def cache_follows_selected_files(client, project):
     async def runs(name, content, **how):
         (project / name).write_text(content)
         run = await client.runs.submit_yaml(project / "p.yaml", wait=True, **how)
-        return await client.get_job("install", run)
+        return await client.jobs.get("install", run=run)
 
     project.mkdir()
     assert "'lock' matches no uploaded project file" in (await runs("p.yaml", INSTALL)).reason
@@ -56,7 +56,7 @@ async def rerun_uses_new_data_and_waits_again(client):
     await client.runs.rerun(run.id, from_="fetch", start_over=True)
     assert await run.wait() == "FAILED"
     await client.store.set("ready", "yes")
-    await client.rerun(run)
+    await client.runs.rerun(run)
     assert await run.wait() == "COMPLETED"
     assert await run.get_output("train") == [(await run.get_output("fetch")).strip()] * 2
 

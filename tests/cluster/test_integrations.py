@@ -32,7 +32,7 @@ async def deploy(cluster, folder):
     (folder / "project").mkdir()
     file = folder / "project/load.yaml"
     file.write_text(PIPELINE.replace("FOLDER", str(folder / "in")))
-    await cluster.client.set_secret("HOOK", "s3cret\n")
+    await cluster.client.secrets.set("HOOK", "s3cret\n")
     await cli(cluster, "deploy", str(file))
 
 
@@ -59,9 +59,9 @@ async def test_every_failure_is_shown_and_affects_only_itself(single, tmp_path):
     client = single.client
     async with receiving() as ops, receiving() as down:
         down.answer = lambda: asyncio.sleep(0, web.Response(status=503))
-        await client.set_secret("URL", ops.url.replace("http:", "json:") + "\n")
-        await client.set_channel("ops", "${{ secrets.URL }}")
-        await client.set_channel("down", down.url)
+        await client.secrets.set("URL", ops.url.replace("http:", "json:") + "\n")
+        await client.channels.set("ops", "${{ secrets.URL }}")
+        await client.channels.set("down", down.url)
         await client.cluster.backups.set("/dev/null/backups", every=3600)
         await deploy(single, tmp_path)
         await until(client.channels.list, lambda found: found[0].problem and found[1].told_ms)

@@ -37,7 +37,7 @@ attempt("keys", lambda: client.store.set("from", "job"))
 attempt("own run", lambda: titan.sdk.current().submit(TitanJob("child", command="true")))
 command = f"{sys.argv[1]} store set sub 1"
 attempt("new run", lambda: client.runs.submit_job(TitanJob("sub", command=command)))
-attempt("other run", lambda: client.cancel(other))
+attempt("other run", lambda: client.runs.cancel(other))
 attempt("gate", lambda: client.gates.approve(other, "ok"))
 attempt("people", lambda: client.users.set("eve", role="admin"))
 attempt("workers", lambda: client.pools.set("p", provider="local"))

@@ -44,8 +44,8 @@ async def test_edits_reach_current_and_released_workers(tmp_path):
         assert await run_with("six") != first
 
         await client.pipelines.set("saved", project / "p.yaml")
-        saved = await client._read(GetPipeline(name="saved"), PipelineView)
-        await client._get_bundle(saved.bundle, tmp_path / "tar")
+        saved = await client._session.read(GetPipeline(name="saved"), PipelineView)
+        await client._session.blobs.get_bundle(saved.bundle, tmp_path / "tar")
         with tarfile.open(tmp_path / "tar") as archive:
             assert archive.extractfile("value").read() == b"six\n"
 

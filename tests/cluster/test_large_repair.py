@@ -21,7 +21,7 @@ async def test_a_large_repair_outlives_its_leader(cluster: Cluster) -> None:
     calls = (
         SubmitRun(run=new_run_id(), name="mail", jobs=jobs, is_detached=True) for _ in range(count)
     )
-    await asyncio.gather(*map(client._write, calls))
+    await asyncio.gather(*map(client._session.write, calls))
     assert (await client.tasks.get("mail")).delayed == count
     leader = await cluster.leader()
 

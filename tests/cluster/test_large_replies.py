@@ -23,7 +23,7 @@ async def test_large_replies_arrive_whole_or_fail_loudly(single: Cluster) -> Non
 
     as_released = Read(query=msgspec.msgpack.encode(KvList(prefix="big/")))
     with pytest.raises(LimitExceeded, match="too large"):
-        await client._transport.call(as_released)
+        await client._session.transport.call(as_released)
 
     url = f"http://{(await client.cluster.status()).masters[0].http}/api/v1/store"
     async with aiohttp.ClientSession() as http:
@@ -33,6 +33,6 @@ async def test_large_replies_arrive_whole_or_fail_loudly(single: Cluster) -> Non
 
     wide = TitanJob("wide", command=["echo", "x" * 8000], worker_tags="NOWHERE")
     run = await client.runs.submit_each(wide, range(600))
-    await client.cancel(run)
+    await client.runs.cancel(run)
     assert len({job.id async for change in client.runs.watch(run) for job in change.jobs}) == 600
     assert len((await client.runs.graph(run)).jobs) == 600

@@ -112,7 +112,7 @@ async def _names(folder: Path) -> set[str]:
 
 async def _blobs(cluster: Cluster, run: str) -> list[str]:
     """The blobs that stand for results of the run."""
-    found = await cluster.client._cluster.result_page(
+    found = await cluster.client._session.result_page(
         run, list(await cluster.jobs(run)), stale=False
     )
     return [view.blob.digest for view in found if view.blob is not None]

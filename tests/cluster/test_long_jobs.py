@@ -22,7 +22,7 @@ async def write_as(client, attempt):
     """On a busy machine, the short deadline may cut a request off before its refusal."""
     for timeout_s in (0.3, 0.7, 1.5, 3.0):
         with contextlib.suppress(UnknownOutcome):
-            return await client._write(
+            return await client._session.write(
                 KvPut(key="k", value=b"v"), attempt=attempt, timeout_s=timeout_s
             )
     return None
@@ -52,8 +52,8 @@ async def test_jobs_start_once_through_a_restart_and_a_disconnection(tmp_path):
 
         cluster.pause(worker)
         await becomes("disconnected")
-        assert (await client.get_job("short", run)).state == "PENDING"
-        lost = (await client.get_job("short", run)).history[-1].attempt
+        assert (await client.jobs.get("short", run=run)).state == "PENDING"
+        lost = (await client.jobs.get("short", run=run)).history[-1].attempt
         with pytest.raises(Unavailable):  # retryable, and no obstacle to its adoption
             await write_as(client, lost)
         why = await client.jobs.why(run, "patient")

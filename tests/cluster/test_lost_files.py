@@ -148,7 +148,7 @@ def test_calls_name_what_they_left(
     with TitanClient(shared.addresses) as client:
         handle = client.submit(write.options(artifacts={"out": ["model.txt"]}), "model.txt")
         handle.result()
-        (file,) = client.download_artifacts(handle, to=tmp_path / "got")
+        (file,) = client.artifacts.download(handle, to=tmp_path / "got")
         assert (file.read_text(), caplog.messages) == ("x", [])
         with TitanExecutor(1, client=client, project=tmp_path, **options) as executor:
             for name in ("kept", "../results/r.txt"):

@@ -91,7 +91,7 @@ async def it_finds_a_failure_and_repairs_the_live_run_after_a_yes(
         )
 
         async def load() -> str:
-            return (await single.client.get_job("load")).state
+            return (await single.client.jobs.get("load")).state
 
         await single.wait_until(load, lambda state: state == "FAILED", timeout_s=20)
         run = await _run(client, state="FAILED")
@@ -121,11 +121,11 @@ async def it_finds_a_failure_and_repairs_the_live_run_after_a_yes(
         )
         plan = await say(client, "plan_change", run=run, changes=changes)
         assert 'new jobs: "load2"' in plan
-        assert {job.id for job in await single.client.list_jobs(run)} == {"load", "report", "watch"}
+        assert {job.id for job in await single.client.jobs.list(run)} == {"load", "report", "watch"}
         name = re.search(r"plan='(\w+)'", plan)[1]
         assert "done" in await say(client, "apply_change", plan=name)
         assert f"plan {name!r} not found" in await refused(client, "apply_change", plan=name)
-        assert (await single.client.get_job("load2", run)).id == "load2"
+        assert (await single.client.jobs.get("load2", run=run)).id == "load2"
         assert await single.client.jobs.wait(run, "report", timeout=30) == "COMPLETED"
 
         half = [{"add_yaml": "jobs: [{id: never, command: 'rm -r x'}]"}, {"rerun": "DAG-watch"}]
@@ -141,7 +141,7 @@ async def it_finds_a_failure_and_repairs_the_live_run_after_a_yes(
             assert said in await refused(client, "plan_change", run=run, changes=[wrong])
 
         stale = await say(client, "plan_change", run=run, changes=[{"cancel_run": True}])
-        await single.client.add_jobs(run, [TitanJob("more", command="true")])
+        await single.client.jobs.add(run, [TitanJob("more", command="true")])
         name = re.search(r"plan='(\w+)'", stale)[1]
         assert "call plan_change again" in await refused(client, "apply_change", plan=name)
         assert "dates" in await refused(client, "plan_repair", runs=[run], date="2026-12-01")
@@ -177,7 +177,7 @@ async def _takes_a_list_of_jobs_and_shows_python_values(client: Client, cluster:
     begun = await say(client, "submit_single_job", job_id="single", script_content=script, **how)
     run = json.loads(begun)["run_id"]
     assert await cluster.client.jobs.wait(run, "single", timeout=60) == "COMPLETED"
-    spec = await cluster.client._read(GetJobSpec(run=run, job="single"), JobSpec)
+    spec = await cluster.client._session.read(GetJobSpec(run=run, job="single"), JobSpec)
     assert (spec.env["N"], spec.retries, spec.timeout_ms) == ("7", 0, 90_000)
     wrong = [{"job_id": "a", "command": "true", "retries": "many"}]
     assert "retries" in await refused(client, "submit_dag_pipeline", dag_name="x", jobs_json=wrong)
@@ -197,7 +197,7 @@ async def _reads_outputs_and_controls_runs_schedules_and_services(
     assert '"rows"' in await say(client, "list_tables")
     assert 'pipeline: "tally"' in await say(client, "list_tables", name="rows", date="2026-12-01")
     await cluster.client.schedules.delete("yearly")
-    await cluster.client.delete_saved_dag("tally")
+    await cluster.client.pipelines.delete("tally")
     await _takes_a_list_of_jobs_and_shows_python_values(client, cluster)
 
     web = TitanJob("web", command="sleep 600", type="service", worker_tags="NOBODY")
@@ -214,7 +214,9 @@ async def _reads_outputs_and_controls_runs_schedules_and_services(
 
 async def _groups_and_selects_the_failures_of_a_task(client: Client, cluster: Cluster) -> None:
     run, jobs = new_run_id(), (JobSpec(id="mail", argv=(b"false",), retries=0),)
-    await cluster.client._write(SubmitRun(run=run, name="mail", jobs=jobs, is_detached=True))
+    await cluster.client._session.write(
+        SubmitRun(run=run, name="mail", jobs=jobs, is_detached=True)
+    )
     assert await cluster.client.runs.wait(run) == "FAILED"
     (group,) = (await cluster.client.tasks.get("mail")).failures
     assert group.id in await say(client, "list_tasks", name="mail")

@@ -72,7 +72,7 @@ async def test_preemption_and_a_killed_worker_restart_all_ranks_without_a_retry(
     await asyncio.sleep(0.5)
     (await reused.kill_worker()).start()
     assert (await reused.wait_over(run.id, timeout_s=40)).state == "COMPLETED"
-    seen = await client.get_job("train", run)
+    seen = await client.jobs.get("train", run=run)
     assert [one.cause for one in seen.history] == ["preempted", "lost", ""]
     logs = [await client.jobs.logs(run, "train", rank=rank) for rank in (0, 1)]
     assert logs == [f"rank {rank} found on SIGTERM\n" for rank in (0, 1)]
@@ -189,10 +189,10 @@ async def test_the_files_of_ranks_survive_a_rerun_a_new_leader_and_the_cache(reu
     run = await client.runs.submit("shards", jobs)
     assert (await reused.wait_over(run.id, timeout_s=40)).state == "FAILED"
     (tmp_path / "rerun").touch()
-    await client.rerun(run)
+    await client.runs.rerun(run)
 
     async def exit_codes() -> list[int]:
-        return [one.exit_code for one in (await client.get_job("train", run)).ranks]
+        return [one.exit_code for one in (await client.jobs.get("train", run=run)).ranks]
 
     await reused.wait_until(exit_codes, lambda codes: codes == [None, 0], timeout_s=30)
     (await reused.kill_leader()).start()

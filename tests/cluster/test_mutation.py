@@ -35,7 +35,7 @@ async def test_people_change_a_run_by_the_command_line_and_look_at_its_history(
     ]
     run = await deploy(shared, write_pipeline(tmp_path / "pipe.yaml", jobs))
     await shared.wait_until(
-        lambda: shared.client.get_job("first", run), lambda job: job.live, timeout_s=20
+        lambda: shared.client.jobs.get("first", run=run), lambda job: job.live, timeout_s=20
     )
     submitted = (await call("graph", run, "--json"))["revision"]
     changed = await call("jobs", "set", run, "second", "--priority", "5", "--args", "hello", "--env",
@@ -71,11 +71,11 @@ async def test_people_change_a_run_by_the_command_line_and_look_at_its_history(
     assert "level" in (await call("graph", run)).lower()
     await call("graph", run, "--undo")
     await call("jobs", "reroute", run, "gpu", "--worker-tags", "GENERAL")
-    attempts = (await shared.client.get_job("first", run)).attempts
+    attempts = (await shared.client.jobs.get("first", run=run)).attempts
     await call("jobs", "reroute", run, "first", code=2)
     await call("jobs", "reroute", run, "first", "--restart")
     await shared.wait_until(
-        lambda: shared.client.get_job("first", run),
+        lambda: shared.client.jobs.get("first", run=run),
         lambda job: job.attempts > attempts and job.live,
         timeout_s=20,
     )
@@ -83,7 +83,7 @@ async def test_people_change_a_run_by_the_command_line_and_look_at_its_history(
     view = await shared.wait_over(run, timeout_s=30)
     assert view.jobs == {"COMPLETED": 5}
     assert await shared.client.jobs.logs(run, "second") == "ann hello\n"
-    first = await shared.client.get_job("first", run)
+    first = await shared.client.jobs.get("first", run=run)
     assert [attempt.cause for attempt in first.history] == ["rerouted", ""]
 
 
@@ -121,7 +121,7 @@ async def test_dead_letters_are_listed_and_replayed_in_their_runs(
     code, out, _ = await titan("dlq", "replay", "--pipeline", "one", "--json", env=env)
     assert (code, json.loads(out)) == (0, {"replayed": 2})
     assert (await shared.wait_over(one, timeout_s=30)).jobs == {"COMPLETED": 3}
-    assert len((await client.get_job("a", one)).history) == 3, "the run keeps its history"
+    assert len((await client.jobs.get("a", run=one)).history) == 3, "the run keeps its history"
     host = shared.masters[0].http
     async with shared.session(headers={"X-Titan-Request": "1"}) as session:
         async with session.get(f"http://{host}/api/v1/dead?run={two}") as answer:

@@ -38,7 +38,7 @@ async def test_two_teams_use_the_same_names_through_a_failover(
     async with AsyncClient(cluster.addresses, namespace="research") as research:
         clients = (research, cluster.client)
         for client in clients:
-            await client.set_secret("PW", f"secret of {client.namespace}")
+            await client.secrets.set("PW", f"secret of {client.namespace}")
             code, *said = await titan("deploy", str(file), "--namespace", client.namespace, *at)
             assert code == 0, said
         watches = [client.store.watch("") for client in clients]

@@ -31,16 +31,16 @@ def parent(earlier):
 
 @task(resources={"slots": 4}, env={"KIND": "wide"}, timeout=60, retries=0)
 def wide():
-    from titan.sdk.session import ClientCore
+    from titan.sdk.session import Session
     from titan.sdk.task import waiting
 
-    reads, read = [], ClientCore._read
+    reads, read = [], Session.read
 
-    def counted(client, query, answer):
-        reads.append(type(query).__name__)
-        return read(client, query, answer)
+    def counted(client, query, answer, **how):
+        reads.extend(() if any(how.values()) else [type(query).__name__])
+        return read(client, query, answer, **how)
 
-    ClientCore._read, waiting.LEND_AFTER_JOBS_S = counted, 3600
+    Session.read, waiting.LEND_AFTER_JOBS_S = counted, 3600
     child.submit(0).result()
     return reads
 

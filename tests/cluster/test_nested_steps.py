@@ -34,7 +34,7 @@ def pay(at, fails=True, salt=0):
 def pay_late(at, parent):
     note(at + ".tries", "try")
     with TitanClient() as client:
-        while client.get_job(parent, os.environ["TITAN_RUN_ID"]).attempts < 2:
+        while client.jobs.get(parent, run=os.environ["TITAN_RUN_ID"]).attempts < 2:
             time.sleep(0.05)
     step("charge", note, at, "charge")
 

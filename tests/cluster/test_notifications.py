@@ -32,7 +32,7 @@ async def test_people_hear_of_each_thing_once_though_the_leader_dies_as_it_tells
 ) -> None:
     client, at = cluster.client, ("--masters", ",".join(cluster.addresses))
     async with receiving() as hook:
-        await client.set_secret("HOOK", "hook/T0p")
+        await client.secrets.set("HOOK", "hook/T0p")
         address = hook.url.replace("hook", "${{ secrets.HOOK }}")
         code, _, said = await titan("channels", "set", "ops", address, "--on", "failed", *at)
         assert code == 0, said
@@ -50,7 +50,7 @@ async def test_people_hear_of_each_thing_once_though_the_leader_dies_as_it_tells
             return busy.pop() if busy else web.Response()
 
         hook.got, hook.answer = [], later
-        await client.set_channel("ops", on={"no-worker": 0, "master-down": 0})
+        await client.channels.set("ops", on={"no-worker": 0, "master-down": 0})
         await told(cluster, hook, f"Master {dead.address} is down")
         assert hook.got[0]["what"] == dead.address
         dead.start()
@@ -61,7 +61,7 @@ async def test_people_hear_of_each_thing_once_though_the_leader_dies_as_it_tells
         run = await client.runs.submit_yaml(tmp_path / "etl.yaml")
         begun = ("etl is late", "etl is waiting for approval at ok")
         await told(cluster, hook, *begun, "Jobs are waiting for a matching worker")
-        await client.cancel(run.id)
+        await client.runs.cancel(run.id)
         over = ("Alert closed, no recovery seen: etl is late", "etl is no longer waiting at ok")
         await told(cluster, hook, *over, "Jobs are no longer waiting for a matching worker")
         ids = [one["id"] for one in hook.got[2:]]

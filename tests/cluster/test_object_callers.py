@@ -21,7 +21,7 @@ class Ledger:
 
     def add_late(self, entry, caller):
         with TitanClient() as client:
-            while client.get_job(caller, os.environ["TITAN_RUN_ID"]).attempts < 2:
+            while client.jobs.get(caller, run=os.environ["TITAN_RUN_ID"]).attempts < 2:
                 time.sleep(0.05)
         return self.add(entry)
 

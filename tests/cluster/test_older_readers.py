@@ -36,8 +36,8 @@ async def test_only_a_client_that_knows_a_field_gets_it(shared, tmp_path):
     client, run = shared.client, new_run_id()
     limit = Concurrency(key="k", limit=1, counts="running")
     jobs = (job("a", concurrency=(limit,), delay_ms=3_600_000),)
-    await client._write(SubmitRun(run=run, name="limited", jobs=jobs))
-    await client._write(SavePipeline(name="limited", jobs=jobs))
+    await client._session.write(SubmitRun(run=run, name="limited", jobs=jobs))
+    await client._session.write(SavePipeline(name="limited", jobs=jobs))
     (tmp_path / "listen.py").write_text(LISTEN)
     (tmp_path / "model.yaml").write_text(SERVICE)
     deploy = (await client.services.deploy(tmp_path / "model.yaml")).id
@@ -49,8 +49,8 @@ async def test_only_a_client_that_knows_a_field_gets_it(shared, tmp_path):
         (GetServiceStatus(name="api"), ServiceStatus, b"idle_ms"),
     ):
         # No field of a declaration is newer than the floor yet, so this reader claims to be older.
-        as_released = await client._transport.call(
+        as_released = await client._session.transport.call(
             Read(query=msgspec.msgpack.encode(query), knows=10)
         )
         assert field not in as_released.value, query
-        assert field in msgspec.msgpack.encode(await client._read(query, view)), query
+        assert field in msgspec.msgpack.encode(await client._session.read(query, view)), query

@@ -121,7 +121,7 @@ async def test_sync_and_deploy_check_first_and_repair_drift(
     assert await deploy(daily + hook) == 5
     assert (await client.pipelines.list(), await active()) == ([], [])
 
-    await client.set_secret("HOOK", "of the sender")
+    await client.secrets.set("HOOK", "of the sender")
     assert await deploy(f"name: a\n{daily}") == 0
     code, out, err = await titan(*sync)
     assert code == 0, err

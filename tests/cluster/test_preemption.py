@@ -34,7 +34,7 @@ async def test_a_displaced_job_goes_on_from_what_it_wrote_last(
     urgent = await client.runs.submit("urgent", [TitanJob("now", command="true", priority=5)])
     assert (await shared.wait_over(urgent.id, timeout_s=30)).state == "COMPLETED"
     assert (await shared.wait_over(slow.id, timeout_s=30)).state == "COMPLETED"
-    seen = await client.get_job("train", slow)
+    seen = await client.jobs.get("train", run=slow)
     assert [one.cause for one in seen.history] == ["preempted", ""]
     assert seen.retries_used == 0
 
@@ -51,8 +51,8 @@ async def test_a_result_is_used_again_until_the_code_changes(
         (project / "count.py").write_text(f"open('made', 'w').write('{code}')\n")
         run = await client.runs.submit_yaml(project / "p.yaml")
         assert (await shared.wait_over(run.id, timeout_s=30)).state == "COMPLETED"
-        attempts.append((await client.get_job("a", run)).attempts)
-        made = await client.fetch_artifact("a:made", tmp_path / code, run)
+        attempts.append((await client.jobs.get("a", run=run)).attempts)
+        made = await client._session.artifacts.fetch("a:made", tmp_path / code, run)
         assert made is not None
         assert Path(made).read_text() == code
     assert attempts == [1, 0, 1]

@@ -87,7 +87,7 @@ async def test_a_service_lends_its_slots_while_it_sleeps_and_wakes_for_clients_a
     batch = await client.runs.submit_job(
         TitanJob("batch", command="sleep 100", resources=everything)
     )
-    await wait_until(lambda: client.get_job("batch"), lambda job: job.attempts, timeout_s=30)
+    await wait_until(lambda: client.jobs.get("batch"), lambda job: job.attempts, timeout_s=30)
     answer = asyncio.create_task(get(port))
     await until("slots")
     await batch.cancel()
@@ -103,7 +103,7 @@ async def test_a_service_lends_its_slots_while_it_sleeps_and_wakes_for_clients_a
     user = TitanJob("user", command=[sys.executable, "-c", ask], uses="web", resources={"slots": 0})
     run = await client.runs.submit_job(user)
     assert (await shared.wait_over(run.id, timeout_s=60)).state == "COMPLETED"
-    await client.stop_service("web")
+    await client.services.stop("web")
 
 
 async def test_no_connection_reaches_the_program_that_takes_the_port_of_a_killed_replica(

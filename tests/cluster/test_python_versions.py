@@ -94,7 +94,7 @@ if sys.argv[2] == "with code":
 else:
     for future in with_code:
         assert "module" in str(future.exception()), future.exception()
-        job = TitanClient().get_job(future.job_id, future.run_id)
+        job = TitanClient().jobs.get(future.job_id, run=future.run_id)
         assert [attempt.cause for attempt in job.history] == ["call_failed"]
     for remedy in ("uv python install", "serializer='pickle'"):
         assert remedy in str(with_code[0].exception())

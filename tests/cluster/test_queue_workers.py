@@ -42,13 +42,13 @@ async def test_after_a_bad_secret_the_deployed_version_is_explained_and_unchange
     queue = {"id": "queue", "type": "service", "port": "none", "health": {"min_healthy": 1}}
     queue |= {"command": "test $T = good-value && sleep 999", "env": {"T": "${{ secrets.T }}"}}
     file = write_pipeline(tmp_path / "queue.yaml", [queue])
-    await client.set_secret("T", "good-value")
+    await client.secrets.set("T", "good-value")
     good = await client.services.deploy(file)
-    await client.set_secret("T", "wrong-value")
+    await client.secrets.set("T", "wrong-value")
     with pytest.raises(DeployFailed):
         await client.services.deploy(file)
     assert (await client.jobs.why("queue")).run == good.id
     for _ in range(2):
-        await client.set_secret("T", "good-value")
+        await client.secrets.set("T", "good-value")
         assert [one.action for one in await client.services.plan(file)] == ["keep"]
     await client.services.stop_all(file)

@@ -16,21 +16,21 @@ from titan.cli.saved.git_checkout import check_out
 from titan.cli.saved.repository import Repository
 from titan.mcp.answers import part_of
 from titan.sdk import TitanJob
-from titan.sdk.logs import LogsApi, lines_of
+from titan.sdk.logs import Logs, lines_of
 
 pytestmark = pytest.mark.cluster
 
 
 @pytest.fixture
 def received(monkeypatch):
-    sizes, read = [], LogsApi._attempt_log
+    sizes, read = [], Logs.of_attempt
 
     async def counted(*args, **how):
         async for piece in read(*args, **how):
             sizes.append(len(piece))
             yield piece
 
-    monkeypatch.setattr(LogsApi, "_attempt_log", counted)
+    monkeypatch.setattr(Logs, "of_attempt", counted)
     return sizes
 
 
@@ -70,8 +70,8 @@ async def test_a_failed_run_shows_the_end_of_a_long_log(shared, tmp_path):
 async def test_the_logs_of_a_run_need_no_query_for_each_job(shared, monkeypatch, capfd):
     run = await shared.client.runs.submit("two", [TitanJob(one, command="seq 12") for one in "ab"])
     await run.wait()
-    asked, get_job = [], shared.client.get_job
-    monkeypatch.setattr(shared.client, "get_job", lambda *a: asked.append(a) or get_job(*a))
+    asked, get_job = [], shared.client._session.job
+    monkeypatch.setattr(shared.client._session, "job", lambda *a: asked.append(a) or get_job(*a))
     only = {"grep": "2", "since": 1, "until": None, "tail": 1}
     await _print_all(shared.client, run.id, only, jobs=await run.jobs())
     assert capfd.readouterr().out == "a: 12\nb: 12\n"
@@ -82,10 +82,10 @@ async def test_a_sync_uploads_a_shared_project_once(shared, tmp_path, packed):  
     repo = new_repo(tmp_path / "repo", {f"{one}.yaml": f"# {one}\n{GOOD}" for one in "abc"})
     (folder := tmp_path / "copy").mkdir()
     files = Repository(folder, check_out(str(repo), "main", folder), below="").pipelines(synced=())
-    await sync._upload(shared.client, list(files.values()))
+    await sync._session.submitter.upload(shared.client, list(files.values()))
     assert len(packed) == 2  # for the plan, and for the upload
     for file in files.values():
-        assert await shared.client._fetched(file.loaded.source.digest)
+        assert await shared.client._session.blobs.fetch(file.loaded.source.digest)
 
 
 @given(st.lists(st.text("ab\n", max_size=5), max_size=8), st.integers(-9, 9), st.integers(1, 4))

@@ -47,10 +47,10 @@ async def test_queued_calls_of_edition_1_give_their_results(shared: Cluster) -> 
     files["pyproject.toml"] = b"[tool.titan]\nedition = 1\n"
     async with AsyncClient(shared.addresses) as client:
         with bundle_files(files) as project:
-            bundle, _ = await client._cluster.put_project(project)
+            bundle, _ = await client._session.put_project(project)
         run = SubmitRun(
             run=new_run_id(), name="released", jobs=tuple(jobs), bundle=bundle, owner=owner()
         )
-        await sending.start_run(client._cluster, run)
-        found = await client._results.values(run.run, list(expected), timeout=60)
+        await sending.start_run(client._session, run)
+        found = await client._session.results.values(run.run, list(expected), timeout=60)
     assert found == expected

@@ -19,7 +19,7 @@ from unittest import mock
 from titan.errors import TimedOut
 from titan.integrations.futures import TitanExecutor
 from titan.sdk import TitanClient, as_completed, current, pipeline, step, task, wait
-from titan.sdk.session import ClientCore
+from titan.sdk.session import Session
 
 def place(name):
     return Path(FOLDER, f"{os.environ['TITAN_RUN_ID']}-{name}")
@@ -266,12 +266,12 @@ def undoes_own_error(way: str):
 @contextlib.contextmanager
 def killed_before(point):
     "At that write of the history, a step or a call. Earlier ones have arrived."
-    write, count = ClientCore._write, itertools.count(1)
+    write, count = Session.write, itertools.count(1)
     async def counted(self, command, **how):
         if hasattr(command, "history") and next(count) == point and once("killed"):
             os.kill(os.getpid(), 9)
         return await write(self, command, **how)
-    with mock.patch.object(ClientCore, "_write", counted):
+    with mock.patch.object(Session, "write", counted):
         yield
 
 @task(retries=1, isolated=True)
@@ -714,7 +714,7 @@ async def test_a_call_whose_result_a_step_holds_is_not_repaired(tmp_path):
     async with AsyncClient() as client:
         run = await client.pipelines.run("holds")
         assert await run.wait() == "FAILED"
-        _, call = await client.list_jobs(run.id)
+        _, call = await client.jobs.list(run.id)
     for words in (("repair", run.id, "--job", call.id), ("rerun", run.id, "--from", call.id)):
         code, out, said = await titan(*words)
         assert (code != 0, "'get'" in out + said) == (True, True)
@@ -780,7 +780,7 @@ async def test_every_command_gives_the_result_of_a_new_run_or_names_one_that_doe
     async def outcome(way: str, command: str) -> object:
         run = await client.pipelines.run("etl", parameters={"way": way})
         assert await run.wait() == "FAILED"
-        items = {one.state: one.id for one in await client.list_jobs(run.id) if ".clean." in one.id}
+        items = {one.state: one.id for one in await client.jobs.list(run.id) if ".clean." in one.id}
         verb, *rest = command.format(good=items["COMPLETED"], bad=items["FAILED"]).split()
         code, out, said = await titan(verb, run.id, *rest, cwd=mended)
         if verb in ("retry", "skip"):
@@ -802,4 +802,4 @@ async def test_a_rerun_of_a_completed_task_revives_none_of_its_earlier_calls(tmp
         await client.runs.rerun(run.id, from_="empties_between")
         assert await run.wait() == "COMPLETED"
         assert await client.jobs.output(run.id, "empties_between") == "1"
-        assert [one.attempts for one in await client.list_jobs(run.id)] == [2, 1, 1, 1, 1]
+        assert [one.attempts for one in await client.jobs.list(run.id)] == [2, 1, 1, 1, 1]

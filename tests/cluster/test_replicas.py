@@ -52,7 +52,7 @@ async def test_replicas_are_spread_replaced_rolled_back_and_moved(
     assert (await client.services.get("db")).attempt == db.attempt
 
     leaving = (await status()).replicas[0].worker
-    await client.set_worker_mode(leaving, "draining")
+    await client.workers.drain(leaving)
 
     def has_moved(seen: ServiceStatus) -> bool:
         assert seen.ready >= 2

@@ -71,8 +71,8 @@ async def test_a_write_waits_for_the_blobs_that_it_needs(shared, tmp_path):
     command = SubmitRun(run=new_run_id(), name="r", jobs=(JobSpec(id="j", argv=(b"true",)),))
     async with AsyncClient(shared.addresses) as client:
         with pytest.raises(Conflict) as refused:
-            await client._write(command, needs=needs)
+            await client._session.write(command, needs=needs)
         assert (refused.value.reason, await client.runs.list()) == ("unknown_blob", [])
-        await client._put_file(file)
-        await client._write(command, needs=needs)
+        await client._session.blobs.put_file(file)
+        await client._session.write(command, needs=needs)
         assert await client.runs.wait(command.run) == "COMPLETED"

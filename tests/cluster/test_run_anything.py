@@ -44,7 +44,7 @@ async def test_a_command_or_script_runs_as_if_it_ran_here(shared: Cluster, tmp_p
     code, out, err = await run("--", "python3", "-c", "raise ValueError('x')")
     assert (code, out) == (1, "")
     assert err.endswith("ValueError: x\n")
-    assert (await shared.client.get_job("python3")).reason.endswith("ValueError: x")
+    assert (await shared.client.jobs.get("python3")).reason.endswith("ValueError: x")
     mine = f"{forks.program()} run -i --"
     line = f"{mine} cat < .gitignore; echo x | {mine} cat"
     piped = await asyncio.create_subprocess_shell(line, cwd=here, env=os.environ | env, stdout=-1)
@@ -148,7 +148,7 @@ jobs:
     how = {"env": {"TITAN_MASTERS": shared.addresses[0]}, "cwd": tmp_path}
     assert (await titan("run", "p.yaml", "--out", "m/latest", **how))[0] == 0
     assert (await shared.client.jobs.logs("b")).split() == ["old", "new", "1", "2"]
-    assert "removed made" in (await shared.client.get_job("b")).reason
+    assert "removed made" in (await shared.client.jobs.get("b")).reason
     assert [(tmp_path / "m" / one / "w").read_text() for one in ("v1", "latest")] == [
         "old ",
         "new\n",
@@ -219,7 +219,7 @@ async def test_a_service_is_there_when_the_command_comes_back(
     assert code == 0, err
     (service,) = await shared.client.services.list()
     assert out == f"http://{service.address}\n"
-    await shared.client.stop_service(service.name)
+    await shared.client.services.stop(service.name)
     code, _, err = await titan(
         "run", "--service", "--", "exit 3", env=env, cwd=tmp_path, timeout_s=60
     )

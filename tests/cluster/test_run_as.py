@@ -98,7 +98,9 @@ async def test_a_job_reads_nothing_of_its_worker_or_of_another_job(secure_run_as
     async def wait_for(job, state):
         async with secure_run_as.client("admin", namespace="default") as client:
             await wait_until(
-                lambda: client.get_job(job, run), lambda view: view.state == state, timeout_s=30
+                lambda: client.jobs.get(job, run=run),
+                lambda view: view.state == state,
+                timeout_s=30,
             )
 
     (tmp_path / "spy.sh").write_text(SPY)

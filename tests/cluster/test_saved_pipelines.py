@@ -90,7 +90,7 @@ async def test_scripts_and_tasks_start_them_and_recursion_ends(
     assert await looped.status() == "FAILED"
     runs = await client.runs.list(pipeline="loop")
     assert len(runs) == 17
-    reason = (await client.get_job("again", runs[0].id)).reason
+    reason = (await client.jobs.get("again", run=runs[0].id)).reason
     assert reason.startswith("runs can be nested at most 16 deep: … → loop → loop")
 
 

@@ -60,7 +60,7 @@ async def test_the_end_of_a_task_reaches_its_children_unless_they_are_detached(
             return sum(".sleep." in job.id for job in await call.jobs())
 
         await shared.wait_until(begun, lambda found: found == 2, timeout_s=30)
-        await client.cancel("patient", call.id)
+        await client.jobs.cancel("patient", run=call.id)
     await call.wait(60)
     states = {job.id.split(".")[1]: job.state for job in await call.jobs() if "." in job.id}
     assert states == {"detached": "COMPLETED", "unwanted": "CANCELLED", "sleep": "CANCELLED"}

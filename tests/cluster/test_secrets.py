@@ -25,9 +25,9 @@ async def test_without_its_key_ring_a_cluster_says_what_to_do_and_loses_nothing(
     single: Cluster, tmp_path: Path
 ) -> None:
     client, (master,) = single.client, single.masters
-    await client.set_secret("PW", VALUE)
+    await client.secrets.set("PW", VALUE)
     with pytest.raises(UserError, match="a secret cannot be empty"):
-        await client.set_secret("PW", "")
+        await client.secrets.set("PW", "")
     ring, kept = single.data / master.name / "keyring.json", tmp_path / "keyring.json"
     job = TitanJob("a", command='echo "$PW"', secrets=["PW"])
 
@@ -43,7 +43,7 @@ async def test_without_its_key_ring_a_cluster_says_what_to_do_and_loses_nothing(
     assert "keyring.json has no key k" in reason
     assert "copy this cluster's key ring there" in reason
     with pytest.raises(TitanError, match=r"has no key .*, which the secret PW needs"):
-        await client.set_secret("OTHER", VALUE)  # by a second ring, which the first would replace
+        await client.secrets.set("OTHER", VALUE)  # by a second ring, which the first would replace
     shutil.copy(kept, ring)
     await start_again()
     run = await finished(single, job)

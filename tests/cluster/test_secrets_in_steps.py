@@ -38,14 +38,14 @@ async def test_a_refund_is_corrected_after_the_secret_was_replaced(shared, tmp_p
     project, ledger = tmp_path / "project", tmp_path / "ledger"
     how = {"env": {"TITAN_MASTERS": shared.addresses[0]}, "cwd": project}
     project.mkdir()
-    await shared.client.set_secret("PAY", "first-key")
+    await shared.client.secrets.set("PAY", "first-key")
     (project / "book.py").write_text(BOOKING.replace("AMOUNT", "'100'"))
     code, _, _ = await titan(
         "run", "--name", "book", "--secret", "PAY", "book.py", str(ledger), **how
     )
     assert (code, ledger.read_text()) == (1, "charged own ")
 
-    await shared.client.set_secret("PAY", "the-second-key")
+    await shared.client.secrets.set("PAY", "the-second-key")
     (project / "book.py").write_text(BOOKING.replace("AMOUNT", "100"))
     codes = [(await titan("rerun", "book", "--code", ".", "-f", **how))[0] for _ in range(2)]
     assert (codes, ledger.read_text()) == ([1, 0], "charged own ********* refunded-100 ********* ")

@@ -146,7 +146,7 @@ class Site:
         await self.await_start()
 
     async def jobs(self):
-        return await self.client.list_jobs(self.view.run)
+        return await self.client.jobs.list(self.view.run)
 
 
 @pytest.fixture

@@ -31,7 +31,7 @@ async def test_the_readme_is_true(shared: Cluster) -> None:
         assert program == "titan"
         if arguments[0] == "logs":
             await shared.wait_until(
-                lambda: shared.client.get_job("call"),
+                lambda: shared.client.jobs.get("call"),
                 lambda job: job.state == "COMPLETED",
                 timeout_s=15,
             )

@@ -120,7 +120,7 @@ async def test_a_service_is_kept_alive_found_and_stopped_with_all_it_started(
     assert f"healthy at {view.address}" in out
     told = json.loads(ask(single.masters[0].http, "api/v1/services/web"))
     assert (told["address"], told["health"]) == (view.address, "healthy")
-    assert await single.client.stop_service("DAG-web") == "STOPPED: DAG-web"
+    assert (await single.client.services.stop("web")).id == "web"
     await all_dead([pid for life in pids(tmp_path) for pid in life])
     run_view = await single.run_view(ident)
     assert (run_view.state, run_view.over) == ("COMPLETED", True)
@@ -213,7 +213,7 @@ async def test_a_replacement_goes_on_when_the_leader_dies_in_the_middle(
     jobs = await two_workers.jobs(old.id)
     assert (jobs["web"].state, jobs["web"].reason) == ("COMPLETED", f"replaced by run {new}")
 
-    await two_workers.client.set_worker_mode(view.worker, "draining")
+    await two_workers.client.workers.drain(view.worker)
     moved = await is_healthy(two_workers, after=view.attempt, not_on=view.worker)
 
     async def look() -> str:
@@ -247,9 +247,9 @@ async def test_python_stops_and_deploys_too(shared: Cluster, tmp_path: Path) -> 
             with pytest.raises(DeployFailed, match=r"exit code 7\nrolled back: idle"):
                 client.services.deploy(bad)
             assert client.services.get("idle").run == handle.id
-            return client.stop_service("idle")
+            return client.services.stop("idle").id
 
-    assert await asyncio.to_thread(stop) == "STOPPED: DAG-idle"
+    assert await asyncio.to_thread(stop) == "idle"
 
 
 async def test_a_stop_is_not_confirmed_while_the_worker_is_cut_off(single: Cluster, tmp_path: Path):

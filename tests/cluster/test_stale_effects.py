@@ -98,9 +98,9 @@ async def picture(client: AsyncClient, run: AsyncRunHandle) -> dict[str, Any]:
     jobs = await run.jobs()
 
     async def of_job(job: JobId) -> tuple[Any, Any]:
-        output = await client._read(GetOutput(run=run.id, job=job), bytes | None)  # type: ignore[arg-type]
+        output = await client._session.read(GetOutput(run=run.id, job=job), bytes | None)  # type: ignore[arg-type]
         peek = PeekSignal(run=run.id, job=job, name="go")
-        return output, await client._read(peek, SignalView | None)  # type: ignore[arg-type]
+        return output, await client._session.read(peek, SignalView | None)  # type: ignore[arg-type]
 
     return {
         "keys": await client.store.list(),
@@ -219,7 +219,7 @@ for effect in (
     lambda: client.store.sadd(f"set/{me.job}", "stale"),
     lambda: client.runs.submit("stale", [TitanJob("stale", command="true")]),
     lambda: client.runs.signal(run, "stale"),
-    lambda: client.cancel(run),
+    lambda: client.runs.cancel(run),
     lambda: me.set_output("stale"),
     lambda: me.progress(0.5),
     lambda: me.submit(TitanJob(f"stale-{me.job}", command="true")),

@@ -59,7 +59,7 @@ class Operator:
 
     async def until(self, state, *, attempts):
         return await wait_until(
-            lambda: self.client.get_job("rental", self.run),
+            lambda: self.client.jobs.get("rental", run=self.run),
             lambda job: (job.state, len(job.history)) == (state, attempts),
             timeout_s=60,
         )

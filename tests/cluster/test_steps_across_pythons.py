@@ -150,7 +150,7 @@ def run(request, shared, tmp_path, monkeypatch):
         code, out, err = await titan("run", *options, "--", "sh", "-c", command, cwd=project)
         assert code == 0, out + err
         view = await shared.wait_over((await shared.client.runs.list())[0].id, timeout_s=120)
-        job, *_ = await shared.client.list_jobs(view.id)
+        job, *_ = await shared.client.jobs.list(view.id)
         assert job.attempts == 2
         log = await shared.client.jobs.logs(view.id, job.id)
         return view.state, sorted(effects.read_text().splitlines()), log

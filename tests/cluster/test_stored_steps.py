@@ -154,7 +154,7 @@ def start(shared, tmp_path, monkeypatch):
 
 async def outcome(shared, run):
     view = await shared.wait_over(run, timeout_s=120)
-    job, *_ = await shared.client.list_jobs(run)
+    job, *_ = await shared.client.jobs.list(run)
     return view.state, await shared.client.jobs.logs(run, job.id)
 
 
@@ -193,7 +193,7 @@ async def test_concurrent_steps_that_differed_only_in_their_closures_are_held(sh
     run, done = await start("threads")
 
     async def is_held():
-        job, *_ = await shared.client.list_jobs(run)
+        job, *_ = await shared.client.jobs.list(run)
         return job.attempts == 2 and job.state == "PENDING"
 
     await shared.wait_until(is_held, bool, timeout_s=30)

@@ -48,7 +48,7 @@ async def test_suspended_agents_take_fixed_code_and_repeat_no_effect(cluster, tm
 
     async def suspended(run, *, times):
         await wait_until(
-            lambda: client.get_job("agent", run),
+            lambda: client.jobs.get("agent", run=run),
             lambda job: sum(one.cause == "suspended" for one in job.history) == times,
             timeout_s=PATIENCE_S,
         )

@@ -57,8 +57,10 @@ async def test_a_dbt_project_is_synced_built_repaired_and_reported(shared, tmp_p
     commit(tmp_path)
     await say("pipelines sync . --yes")
     async with serving("/api/v1/lineage", take) as address:
-        await client.set_secret("KEY", "s3cret")
-        await client.set_channel("catalog", f"openlineage+{address}?api_key=${{{{ secrets.KEY }}}}")
+        await client.secrets.set("KEY", "s3cret")
+        await client.channels.set(
+            "catalog", f"openlineage+{address}?api_key=${{{{ secrets.KEY }}}}"
+        )
         assert "200 OK" in await say("channels test catalog")
         run = await client.pipelines.run("shop", date=DAY)
         await shared.wait_until(
@@ -67,8 +69,8 @@ async def test_a_dbt_project_is_synced_built_repaired_and_reported(shared, tmp_p
         failed = await client.pipelines.run("shop", parameters={"broken": "model.shop.orders"})
         await shared.wait_until(received, lambda got: ("shop.build", "FAIL") in got, timeout_s=60)
     reason = "model orders failed: It was error"
-    assert (await client.get_job("build", failed.id)).reason == f"exit code 1: {reason}"
-    assert (await client.get_job("build", run.id)).reason == ""
+    assert (await client.jobs.get("build", run=failed.id)).reason == f"exit code 1: {reason}"
+    assert (await client.jobs.get("build", run=run.id)).reason == ""
 
     _, start, done, _, trend, _, fail = events
     assert keys == {"Bearer s3cret"}

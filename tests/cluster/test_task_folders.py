@@ -94,7 +94,7 @@ def test_a_retry_reuses_only_calls_that_got_the_same_files(
     with TitanClient(shared.addresses) as client:
         call = client.submit(tasks.retried.options(isolated=isolated))
         assert call.result() == ("same", "2")
-        assert len(client.list_jobs(call.id)) == 4
+        assert len(client.jobs.list(call.id)) == 4
 
 
 def test_a_task_with_scratch_files_above_the_limit_can_submit(shared: Any, tasks: Any) -> None:

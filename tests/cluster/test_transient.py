@@ -105,10 +105,10 @@ async def test_only_final_artifacts_are_downloaded(pair: Cluster, tmp_path: Path
     (tmp_path / "p.yaml").write_text(FILES)
     run = await pair.client.runs.submit_yaml(tmp_path / "p.yaml")
     assert await run.wait(60) == "COMPLETED"
-    (path,) = await pair.client.download_artifacts(run, to=tmp_path / "out")
+    (path,) = await pair.client.artifacts.download(run, to=tmp_path / "out")
     assert path.read_text() == "200 1 200 2\n"
     with pytest.raises(TransientResult):
-        await pair.client.fetch_artifact("each.0:part-1-1", tmp_path / "part", run)
+        await pair.client._session.artifacts.fetch("each.0:part-1-1", tmp_path / "part", run)
 
 
 @pytest.mark.parametrize(("transient", "productions"), [("true", 2), ("false", 1)])

@@ -96,7 +96,7 @@ async def test_no_intermediate_result_reaches_the_masters(reused: Cluster, tmp_p
     """
     run = await run_program(reused, tmp_path, body)
     assert bytes_on_masters(reused) - before < SIZE // 2
-    jobs = await reused.client.list_jobs(run)
+    jobs = await reused.client.jobs.list(run)
     assert {(job.attempts, job.why_stored) for job in jobs} == {(1, "")}
 
 
@@ -120,13 +120,13 @@ async def test_every_reader_gets_the_value_that_consumers_got(
     run, client = named.partition("/")[0], reused.client
 
     async def explained() -> dict[str, str]:
-        return {job.id: job.why_stored for job in await client.list_jobs(run)}
+        return {job.id: job.why_stored for job in await client.jobs.list(run)}
 
     await reused.wait_until(explained, lambda why: bool(why[final]), timeout_s=60)
     body = f"print(json.dumps(summary(TitanClient().future({named!r}).result())))"
     assert await run_program(reused, tmp_path, body) == taken
     assert len(await client.jobs.output(run, made)) == SIZE
-    (note,) = await client.download_artifacts(run, wrote, to=tmp_path / "out")
+    (note,) = await client.artifacts.download(run, wrote, to=tmp_path / "out")
     assert note.read_text() == "written"
     _, out, _ = await titan("status", run, env=_env(reused))
     assert f"`transient` had no effect on {wrote}: the call wrote files" in out
@@ -152,4 +152,4 @@ async def test_a_lost_result_is_recomputed_for_its_reader_even_after_a_failover(
     await reused.wait_until(
         lambda: reused.client.runs.get(run), lambda it: it.state == "COMPLETED", timeout_s=60
     )
-    assert (await reused.client.get_job(freed, run)).attempts == 2
+    assert (await reused.client.jobs.get(freed, run=run)).attempts == 2

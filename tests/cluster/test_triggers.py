@@ -123,7 +123,7 @@ async def _a_push(cluster: Cluster, tmp_path: Path) -> None:
     masters = ("--masters", ",".join(cluster.addresses))
     file, said = tmp_path / "build.yaml", tmp_path / "said"
     file.write_text(PIPELINE)
-    await cluster.client.set_secret("GITHUB_HOOK", SECRET)
+    await cluster.client.secrets.set("GITHUB_HOOK", SECRET)
     code, out, err = await titan("deploy", str(file), *masters)
     assert code == 0, err
     assert "waits for events" in out

@@ -257,8 +257,10 @@ async def test_a_cluster_goes_to_this_version_and_back_under_load(
             assert version_of(info) == FLOOR.version
             assert all(master.holds_version for master in info.masters)
             for master in masters:  # what each of them writes, the released version has to open
-                await cluster.client._ask(TransferLeadership(address=master.address), LeaderNamed)
-                await cluster.client._ask(TakeSnapshot(), SnapshotTaken)
+                await cluster.client._session.ask(
+                    TransferLeadership(address=master.address), LeaderNamed
+                )
+                await cluster.client._session.ask(TakeSnapshot(), SnapshotTaken)
             await each_worker(latest)
             await each_master(env=latest)
 
@@ -284,7 +286,7 @@ async def test_a_cluster_goes_to_this_version_and_back_under_load(
         )
 
         # There is no way back any more, also when what has raised the version is in a snapshot.
-        await cluster.client._ask(TakeSnapshot(), SnapshotTaken)
+        await cluster.client._session.ask(TakeSnapshot(), SnapshotTaken)
         leader = await cluster.leader()
         old = of_today[leader.name].with_options(env=latest)
         masters[masters.index(leader)] = await replace(leader, old)
@@ -447,7 +449,7 @@ async def save_pipelines(cluster: Cluster, folder: Path, env: dict[str, str]) ->
 
 async def results_of_saved(client: AsyncClient) -> dict[str, Any]:
     run = await client.pipelines.run("outer")
-    state, jobs = await run.wait(timeout=PATIENCE_S), await client.list_jobs(run)
+    state, jobs = await run.wait(timeout=PATIENCE_S), await client.jobs.list(run)
     assert state == "COMPLETED", str([(job.id, job.state, job.reason) for job in jobs])
     return {job.id: (job.state, await run.get_output(job.id)) for job in jobs}
 
@@ -475,7 +477,7 @@ async def check_held(client: AsyncClient, folder: Path, held: list[Any]) -> None
     """Each job started once, and has its whole log."""
     starts = (folder / "starts").read_text().split()
     assert sorted(starts) == sorted(released_jobs.HELD)
-    jobs = [(run, job) for run in held for job in await client.list_jobs(run)]
+    jobs = [(run, job) for run in held for job in await client.jobs.list(run)]
     assert [job.attempts for _, job in jobs] == [1] * (len(starts) + 1)
     for run, job in jobs:
         if job.id != "combine":

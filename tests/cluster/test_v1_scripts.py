@@ -73,9 +73,9 @@ if any("sandbox" in one.capabilities for one in client.workers.list()):
     until("boxed", "COMPLETED")
 assert client.store_put("settings", {"a": None}) == "OK"
 assert client.submit_yaml("flow.yaml", wait=True, poll_interval=0.1) is True
-client.stop_service("web")
+assert client.stop_service("DAG-web") == "STOPPED: DAG-web"
 again = client.submit_yaml("again.yaml")
-assert again.wait(60) == "COMPLETED" and client.get_job("again").attempts == 4
+assert again.wait(60) == "COMPLETED" and client.jobs.get("again").attempts == 4
 assert client.store_sadd("seen", "a") == 1 and client.store_smembers("seen") == ["a"]
 
 assert client.upload_project_folder("agent") == "UPLOAD_SUCCESS"

@@ -50,7 +50,9 @@ REUSED = {"masters": 1, "workers": 1, "slots": 1}
 
 async def until(cluster, run, name, reason):
     return await cluster.wait_until(
-        lambda: cluster.client.get_job(name, run), lambda job: job.reason == reason, timeout_s=90
+        lambda: cluster.client.jobs.get(name, run=run),
+        lambda job: job.reason == reason,
+        timeout_s=90,
     )
 
 
@@ -70,7 +72,7 @@ async def test_a_task_lends_its_slot_and_has_it_back_before_it_goes_on(reused):
     assert (worker.running, worker.waiting, await client.store.get("went on")) == (1, 1, None)
     await client.store.set("enough", "1")
     assert await run.wait(60) == "COMPLETED"
-    assert (await client.get_job("task", run)).attempts == 1
+    assert (await client.jobs.get("task", run=run)).attempts == 1
 
 
 async def test_a_suspended_task_finds_each_earlier_wait_as_it_left_it(reused):
@@ -86,7 +88,7 @@ async def test_a_suspended_task_finds_each_earlier_wait_as_it_left_it(reused):
     assert await client.jobs.wait(run, "task", 60) == "COMPLETED"
     assert await run.get_output("task") == [1, "nobody", "FAILED", "then", "first", "second"]
     assert {one.cause for one in left.history} == {"suspended"}
-    assert (await client.get_job("child", run)).attempts == 1
+    assert (await client.jobs.get("child", run=run)).attempts == 1
 
 
 async def test_a_recorded_signal_survives_a_rerun_but_not_a_rerun_from_above(reused):
@@ -100,10 +102,10 @@ async def test_a_recorded_signal_survives_a_rerun_but_not_a_rerun_from_above(reu
     await run.signal("go", "first")
     await client.jobs.wait(run, "task", 60)
     await client.store.delete("heard")
-    await client.rerun(run)
+    await client.runs.rerun(run)
     await client.jobs.wait(run, "task", 60)
     assert await client.store.get("heard") == "first"
-    await client.rerun_from(run, "above")
+    await client.jobs.rerun(run, "above")
     await run.signal("go", "second")
     await client.jobs.wait(run, "task", 60)
     assert await client.store.get("heard") == "second"

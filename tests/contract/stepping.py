@@ -10,7 +10,8 @@ import sys
 import time
 from pathlib import Path
 
-from titan.sdk import AsyncClient, current, step, task
+from titan.sdk import current, step, task
+from titan.sdk.session import Session
 
 
 def effect(name):
@@ -28,7 +29,7 @@ def die_once():
 
 
 def die_at_write(point, *, is_before):
-    write, count, turn = AsyncClient._write, itertools.count(1), asyncio.Lock()
+    write, count, turn = Session.write, itertools.count(1), asyncio.Lock()
 
     async def counted(client, command, **how):
         async with turn:
@@ -40,7 +41,7 @@ def die_at_write(point, *, is_before):
                 die_once()
             return answer
 
-    AsyncClient._write = counted
+    Session.write = counted
 
 
 def fail_once(name):

@@ -21,7 +21,7 @@ async def suspended_at_gate(client, run):
     """Return the gate that the job `a` waits for, once it has no process."""
 
     async def look():
-        job = await client.get_job("a", run)
+        job = await client.jobs.get("a", run=run)
         assert job.state in ("PENDING", "RUNNING"), await run.logs("a")
         gates = await client.gates.list(run) if job.state == "PENDING" else []
         return [gate for gate in gates if gate.id in job.reason]
@@ -110,7 +110,7 @@ async def test_a_request_ends_with_its_task_and_a_cancelled_one_is_no_answer(sha
     client = shared.client
     run = await submit(client, DIES_WAITING)
     await shared.wait_over(run.id, timeout_s=120)
-    assert [job.state for job in await client.list_jobs(run)] == ["FAILED", "CANCELLED"]
+    assert [job.state for job in await client.jobs.list(run)] == ["FAILED", "CANCELLED"]
     await client.jobs.retry(run, "a")
     await client.jobs.cancel(run, (await suspended_at_gate(client, run)).id)
     assert await run.wait() == "FAILED"

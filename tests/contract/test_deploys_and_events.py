@@ -54,7 +54,7 @@ jobs: [{id: publish, function: "flows.py:publish"}]
 
 async def test_wrong_events_are_refused_and_old_ones_repeat_only_when_confirmed(shared, tmp_path):
     write_files(tmp_path, PUBLISH | PYPROJECT)
-    await shared.client.set_secret("HOOK", "signing-secret")
+    await shared.client.secrets.set("HOOK", "signing-secret")
     code, _, err = await call(shared, "deploy", str(tmp_path / "publish.yaml"))
     assert code == 0, err
     [trigger] = await shared.client.triggers.list("publish")
@@ -75,9 +75,9 @@ async def test_wrong_events_are_refused_and_old_ones_repeat_only_when_confirmed(
     assert await shared.client.runs.wait(old, timeout=60) == "FAILED"
     _, new = await push([1])
     assert await shared.client.runs.wait(new, timeout=60) == "COMPLETED"
-    before = await shared.client.list_jobs(old)
+    before = await shared.client.jobs.list(old)
     for words in (("repair", "--pipeline", "publish"), ("rerun", old)):
         code, _, err = await call(shared, *words)
         assert (code, new in err) == (2, True)
-    assert await shared.client.list_jobs(old) == before
+    assert await shared.client.jobs.list(old) == before
     assert (await call(shared, "repair", old, "--yes"))[0] == 0

@@ -249,7 +249,7 @@ async def test_every_acknowledged_call_has_one_result_through_kills(
         awaited = asyncio.gather(*map(client.future, before))
         held = [client.future(ticket).run_id for ticket in before[10:]]  # The others can end.
         await wait_until(
-            lambda: asyncio.gather(*(client.get_job("held", run) for run in held)),
+            lambda: asyncio.gather(*(client.jobs.get("held", run=run) for run in held)),
             lambda jobs: len({job.worker for job in jobs if job.live}) == len(cluster.workers),
             timeout_s=60,
         )
@@ -259,7 +259,7 @@ async def test_every_acknowledged_call_has_one_result_through_kills(
         results = await asyncio.gather(*map(client.future, tickets))
         assert (tickets[:25], results[:25]) == (before, await awaited)
         assert len(await client.runs.list(origin="detached")) == len(set(tickets)) == 40
-        jobs = [await client.get_job("held", client.future(it).run_id) for it in tickets]
+        jobs = [await client.jobs.get("held", run=client.future(it).run_id) for it in tickets]
     successes = [[it.attempt for it in job.history if it.exit_code == 0] for job in jobs]
     assert results == [[number, *attempts] for number, attempts in enumerate(successes)]
     assert any(len(job.history) > 1 for job in jobs)
@@ -328,7 +328,7 @@ large = same.submit(same.submit(answer.submit("x", 100_000)))
 failed = answer.submit("")
 cleanup = same.options(after=[failed], trigger_rule="all_done").submit("cleaned")
 print(json.dumps([
-    chord.result(), sum(job.attempts for job in client.list_jobs(chord.run_id)),
+    chord.result(), sum(job.attempts for job in client.jobs.list(chord.run_id)),
     len(large.result().text), "Refused" in str(same.submit(same.submit(failed)).exception()),
     cleanup.result(), client.runs.get(cleanup.run_id).state,
 ]))

@@ -290,7 +290,9 @@ async def test_large_binary_arguments_survive_the_cache_a_repair_and_a_rerun(end
     assert base64.b64decode((await endpoint.get(body["url"]))["result"]) == data[::-1]
     async with AsyncClient(endpoint.cluster.addresses) as client:
         command = SubmitSaved(run=new_run_id(), name="reverse", rerun_of=body["run"], no_cache=True)
-        assert await client.runs.wait(again := await client._write(command), 90) == "COMPLETED"
+        assert (
+            await client.runs.wait(again := await client._session.write(command), 90) == "COMPLETED"
+        )
         assert await client.jobs.output(again, "reverse") == data[::-1]
 
 

@@ -79,7 +79,7 @@ async def test_old_project_files_do_not_satisfy_a_required_artifact(shared, tmp_
     write_files(tmp_path, {"p.yaml": OLD_REPORT, "report/a": "old", "report/b": "old"})
     run = await shared.client.runs.submit_yaml(tmp_path / "p.yaml")
     assert await shared.client.runs.wait(run, timeout=60) == "FAILED"
-    jobs = await shared.client.list_jobs(run)
+    jobs = await shared.client.jobs.list(run)
     assert [job.id for job in jobs if job.state != "COMPLETED"] == ["idle"]
 
 

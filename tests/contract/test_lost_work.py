@@ -474,11 +474,11 @@ async def test_a_command_waits_for_the_next_attempt_of_its_job(shared, monkeypat
     view = await shared.wait_until(
         lambda: client.jobs.get("box", run=run.id), lambda it: it.history, timeout_s=60
     )
-    views, started = [replace(view, live=view.history[0].attempt)], client._started_job
+    views, started = [replace(view, live=view.history[0].attempt)], client._session.exec.started_job
 
     async def outdated_at_first(job):
         return views.pop() if views else await started(job)
 
-    monkeypatch.setattr(client, "_started_job", outdated_at_first)
+    monkeypatch.setattr(client._session.exec, "started_job", outdated_at_first)
     assert (await client.jobs.exec("box", "echo $TITAN_ATTEMPT_NUMBER", run=run.id)).stdout == "2\n"
     await client.runs.cancel(run.id)

@@ -188,7 +188,7 @@ if __name__ == "__main__":
         client.runs.signal(run.id, "go")
     replies = [run.result(node) for run, node in runs[1:]]
     future = suspended.submit()
-    while not (future.run_id and client.get_job(future.job_id, future.run_id).history):
+    while not (future.run_id and client.jobs.get(future.job_id, run=future.run_id).history):
         time.sleep(0.05)
     # Beside its suspended attempt, the next one would not be the last call, which reports files.
     while psutil.pid_exists(int(client.store.get("process"))):

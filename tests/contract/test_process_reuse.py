@@ -60,7 +60,7 @@ def record():
     return value, read.called
 
 with TitanClient() as client:
-    client.set_secret("KEPT_STEP_KEY", "not-for-the-record")
+    client.secrets.set("KEPT_STEP_KEY", "not-for-the-record")
     plain, keyed = task(record), task(secrets=["KEPT_STEP_KEY"])(record)
     print(json.dumps([call.submit().result() for call in (plain, keyed, plain)]))
     client.secrets.delete("KEPT_STEP_KEY")

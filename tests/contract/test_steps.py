@@ -45,7 +45,7 @@ def run(shared, tmp_path, monkeypatch):
             code, out, err = await titan("run", *options, "--", *command, cwd=project)
             assert code == 0, out + err
         view = await shared.wait_over((await client.runs.list())[0].id, timeout_s=120)
-        [job] = await client.list_jobs(view.id)
+        [job] = await client.jobs.list(view.id)
         log = await client.jobs.logs(view.id, job.id)
         output = await client.jobs.output(view.id, job.id) if view.state == "COMPLETED" else None
         warnings = re.findall(r"(?m)^titan: .* \[(\w+)\]$", log)

@@ -38,7 +38,7 @@ from titan.sdk import TitanClient, pipeline
 from tasks import save
 
 client, found = TitanClient(), {}
-client.set_secret("TOKEN", "a very secret token")
+client.secrets.set("TOKEN", "a very secret token")
 
 def detached(kind):
     return save.options(detach=True).submit(kind).run_id
@@ -55,7 +55,7 @@ def graph(kind):
 
 for kind in KINDS:
     state = client.runs.wait(run := START(kind))
-    (job,) = client.list_jobs(run)
+    (job,) = client.jobs.list(run)
     kept = len(client.runs.artifacts(run)) if state == "COMPLETED" else None
     found[kind] = [kept, job.attempts]
 print(json.dumps(found))
@@ -207,7 +207,7 @@ runs = []
 for one in ("Acme Documents Ltd", False), ("hunter2", False), ("a hunter2", True):
     (call := export.submit(*one)).exception()
     runs.append(call.run_id)
-print(json.dumps([[TitanClient().get_job("export", run).reason, fetched(run)] for run in runs]))
+print(json.dumps([[TitanClient().jobs.get("export", run=run).reason, fetched(run)] for run in runs]))
 """
     env = "COMPANY=Acme Documents Ltd\nSMTP_PASSWORD=hunter2\n"
     files = PYPROJECT | {"main.py": FILES + main, "tasks.py": tasks, ".env": env}

@@ -74,7 +74,7 @@ def hits_of(program, project, cluster):
             assert run.wait() == "COMPLETED"
             printed = client.jobs.logs(run, "use").partition("titan:")[0]
             assert printed == local, program[: number + 1]
-            hits.append(not client.get_job("make", run).attempts)
+            hits.append(not client.jobs.get("make", run=run).attempts)
     return hits
 
 
@@ -114,7 +114,7 @@ jobs:
     artifacts: {{out: [lib]}}
 """)
         assert (await titan("run", "p.yaml", "--out", "lib", **how))[0] == 0
-        jobs = [await shared.client.get_job(f"each.{at}") for at in range(len(attempts))]
+        jobs = [await shared.client.jobs.get(f"each.{at}") for at in range(len(attempts))]
         assert [one.attempts for one in jobs] == attempts
 
 
@@ -123,7 +123,7 @@ async def test_a_download_does_not_hide_an_edit_that_was_made_during_the_run(sha
     how = {"env": {"TITAN_MASTERS": shared.addresses[0]}, "cwd": project}
     assert (await titan("run", "--out", "app", "--out", "lib", "--", command, **how))[0] == 0
     assert shell("cat app; make -s app; cat app", project).split() == ["1", "2"]
-    (job,) = await shared.client.list_jobs((await shared.client.runs.list())[0].id)
+    (job,) = await shared.client.jobs.list((await shared.client.runs.list())[0].id)
     assert (await titan("artifacts", "get", f"{job.id}:lib", **how))[0] == 0
     assert shell("cat lib/made; make -s; cat lib/made", project).split() == ["1", "2"]
 
@@ -139,7 +139,7 @@ jobs:
 """)
     run = await shared.client.runs.submit_yaml(project / "p.yaml")
     assert await run.wait() == "FAILED"
-    assert "'d/x'" in (await shared.client.get_job("d", run)).reason
+    assert "'d/x'" in (await shared.client.jobs.get("d", run=run)).reason
 
 
 async def test_a_removal_reaches_an_input_with_a_target(shared, project):
@@ -177,7 +177,7 @@ async def test_a_cache_hit_says_what_the_job_did_not_keep(shared, project):
     (project / "p.yaml").write_text("name: p\njobs: [{id: a, command: seq 2 > source, cache: 1d}]")
     for attempts in 1, 0:
         await (await shared.client.runs.submit_yaml(project / "p.yaml")).wait()
-        job = await shared.client.get_job("a")
+        job = await shared.client.jobs.get("a")
         assert (job.attempts, "source" in job.reason) == (attempts, True)
 
 
@@ -215,7 +215,7 @@ def declare(project, *jobs, **more):
 
 async def ended(cluster, file, name, **how):
     await (await cluster.client.runs.submit_yaml(file, **how)).wait()
-    return await cluster.client.get_job(name)
+    return await cluster.client.jobs.get(name)
 
 
 @pytest.mark.parametrize(

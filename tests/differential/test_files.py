@@ -262,8 +262,8 @@ def as_job(way: str, steps: str, *, client: TitanClient, address: str, to: Path)
         Path("pipeline.yaml").write_text(json.dumps({"name": "files", "jobs": [job]}))
         run = client.runs.submit_yaml("pipeline.yaml")
         run.wait()
-        code = client.get_job("job", run).history[-1].exit_code
-        client.download_artifacts(run, "job", to=to)
+        code = client.jobs.get("job", run=run).history[-1].exit_code
+        client.artifacts.download(run, "job", to=to)
     if code:
         return Outcome(code)
     return Outcome(0, json.loads((to / "out/seen").read_text()), contents(to / "out"))
@@ -277,7 +277,7 @@ def in_pool(way: str, steps: str, *, client: TitanClient, reader: Any, to: Path)
         return Outcome(0, seen, contents(to))
     with joblib.parallel_config("titan", client=client, project=Path.cwd()):
         (seen,) = joblib.Parallel(n_jobs=2)([joblib.delayed(reader.work)(steps)])
-    client.download_artifacts(client.runs.list(1)[0].id, to=to, together=True)
+    client.artifacts.download(client.runs.list(1)[0].id, to=to, together=True)
     return Outcome(0, seen, contents(to))
 
 
@@ -325,7 +325,7 @@ def test_jobs_that_change_files_give_what_they_give_locally(
                 else:
                     remote = as_task(way, steps, client=client, reader=reader)
             except CallFailed as failed:
-                job = client.list_jobs(client.runs.list(1)[0].id)[0]
+                job = client.jobs.list(client.runs.list(1)[0].id)[0]
                 remote = Outcome(job.history[-1].exit_code, None if local.exit_code else failed)
             except TitanError as error:
                 refusals.append(error)
@@ -417,9 +417,9 @@ def test_a_later_job_sees_what_it_sees_in_one_local_folder(
     with TitanClient(shared.addresses) as client:
         run = client.runs.submit_yaml("chain.yaml")
         assert run.wait() == "COMPLETED"
-        client.download_artifacts(run, "c", "out", to=tmp_path / "got")
-        reasons = {job: client.get_job(job, run).reason for job in "ac"}
-        client.download_artifacts(run, "a", "data")
+        client.artifacts.download(run, "c", "out", to=tmp_path / "got")
+        reasons = {job: client.jobs.get(job, run=run).reason for job in "ac"}
+        client.artifacts.download(run, "a", "data")
     left = [
         name for name in NAMES if any("removed" in one and name in one for one in caplog.messages)
     ]

@@ -30,6 +30,7 @@ from titan.errors import Conflict
 from titan.integrations.futures import TitanExecutor
 from titan.limits import BLOB_CACHED_BYTES_MAX, CALL_INPUTS_BYTES_MAX, OUTPUT_BYTES_MAX
 from titan.sdk import TaskFuture, TitanClient, TitanJob, task
+from titan.sdk.blobs import Blobs
 from titan.sdk.futures import session
 from titan.sdk.futures.fixed_code import FixedCode
 from titan.sdk.futures.submitting import sent_form
@@ -142,10 +143,8 @@ def test_random_graphs_give_the_local_values_across_runs(cluster, monkeypatch, s
 
 def test_a_large_result_is_downloaded_only_on_request(cluster, monkeypatch):
     _, mix, spread, _ = tasks()
-    fetched, fetch = [], type(cluster._client)._fetched_value
-    monkeypatch.setattr(
-        type(cluster._client), "_fetched_value", lambda *it: (fetched.append(1), fetch(*it))[1]
-    )
+    fetched, fetch = [], Blobs.fetch_value
+    monkeypatch.setattr(Blobs, "fetch_value", lambda *it: (fetched.append(1), fetch(*it))[1])
     first, _, last = parts = spread.submit(1, 50_000)
     assert (mix.submit([first, last]).result(), fetched) == (mix(spread(1, 50_000)[::2]), [])
     assert (last.result()[0], len(parts.result()), fetched) == (3, 3, [1])
@@ -154,10 +153,8 @@ def test_a_large_result_is_downloaded_only_on_request(cluster, monkeypatch):
 
 def test_a_map_downloads_each_medium_result_once_and_keeps_their_order(cluster, monkeypatch):
     _, _, spread, _ = tasks()
-    fetched, fetch = [], type(cluster._client)._fetched_value
-    monkeypatch.setattr(
-        type(cluster._client), "_fetched_value", lambda *it: (fetched.append(it[1]), fetch(*it))[1]
-    )
+    fetched, fetch = [], Blobs.fetch_value
+    monkeypatch.setattr(Blobs, "fetch_value", lambda *it: (fetched.append(it[1]), fetch(*it))[1])
     monkeypatch.setattr("titan.sdk.futures.future.SMALL_RESULTS_AT_ONCE", 2)
     sizes = [6000, 1, 6001, 6002, 6003]
     results = spread.map(range(5), sizes).result()

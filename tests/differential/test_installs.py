@@ -199,7 +199,7 @@ async def test_a_lock_of_pypi_is_installed_from_a_mirror(shared, tmp_path, url):
 async def test_a_secret_reaches_the_build_and_what_it_fetched_no_other_job(shared, tmp_path, url):
     private = url.replace("://", "://user:${INDEX_TOKEN}@") + "/private"
     project = write(tmp_path / "p", {"requirements.txt": f"-i {private}\nsample-inner", "here": ""})
-    await shared.client.set_secret("INDEX_TOKEN", PASSWORD)
+    await shared.client.secrets.set("INDEX_TOKEN", PASSWORD)
     code, out, err = await on(shared, project, "--secret", "INDEX_TOKEN")
     assert (code, out, PASSWORD in err) == (0, "sample_inner-1.0.dist-info\n", False), err
     for options in ((), ("--env", "UV_OFFLINE=1")):

@@ -521,7 +521,7 @@ async def test_calls_print_and_log_to_the_streams_of_a_direct_call(shared, tmp_p
     assert await printed("there") == await printed("here")
     assert b"inner" not in (await printed("there", subprocess.STDOUT))[1]  # a cache hit
     assert (await printed("again"))[2].count(b"stderr") == 1
-    job = await shared.client.get_job("outer-1")
+    job = await shared.client.jobs.get("outer-1")
     assert await shared.client.jobs.logs(job.run, job.id) == "out 0\nerr 0\nouter\nDEBUG outer\n"
 
 

@@ -126,4 +126,4 @@ def test_a_tutorial_works_as_written(
             for run in client.runs.list()[states.count("RUNNING") :]:
                 client.runs.wait(run.id, timeout=TIMEOUT_S)
             assert [run.state for run in client.runs.list()] == states
-            assert client.get_job(job).attempts == attempts
+            assert client.jobs.get(job).attempts == attempts

@@ -87,7 +87,7 @@ async def everything(master: OneMaster, client: AsyncClient, run: str) -> dict[s
                 found[path] = text.replace('"archived":true', '"archived":false')
     await the_usage_is(client, master, csv=found["usage/csv?by=pipeline"])
     found["runs"] = as_in_memory(await client.runs.list())
-    found["jobs"] = await client.list_jobs(run)
+    found["jobs"] = await client.jobs.list(run)
     found["log"] = await client.jobs.logs(run, "large")
     found["files"] = await client.runs.artifacts(run)
     status = await titan("wait", run[-6:], "--masters", master.config.listen, timeout_s=120)
@@ -105,10 +105,10 @@ async def refuses_expired(client: AsyncClient, run: str, *, to: Path) -> None:
     with pytest.raises(NotFound, match="expired"):
         await client.jobs.logs(run, "small")
     with pytest.raises(NotFound):  # although its blob is still there
-        await client.download_artifacts(run, to=to)
+        await client.artifacts.download(run, to=to)
     with pytest.raises(NotFound, match="expired"):
         await client.artifacts.get("small:out.md", to, run=run)
-    assert await client.fetch_artifact("small:out.md", to, run) is None
+    assert await client._session.artifacts.fetch("small:out.md", to, run) is None
 
 
 async def test_a_history_outlasts_memory_its_index_and_its_cluster(
@@ -151,10 +151,10 @@ async def test_a_history_outlasts_memory_its_index_and_its_cluster(
             await archived_runs_serve_as_sources(client, runs[1:], file=file, address=address)
             await client.jobs.retry(runs[0], "large")
             await wait_until(lambda: client.runs.get(runs[0]), lambda run: run.over, timeout_s=60)
-        assert (await client.get_job("large", runs[0])).attempts == 2
+        assert (await client.jobs.get("large", run=runs[0])).attempts == 2
         assert await client.jobs.logs(runs[0], "small") == "hello\n"
         monkeypatch.setattr("titan.master.history.writing._RESTORED_S", 0)
-        await client.set_retention(keep_s=0.001, history_s=3600)
+        await client.cluster.retention.set(for_=0.001, records_for=3600)
         await wait_until(
             lambda: client.runs.get(runs[1]), lambda run: run.files_expired, timeout_s=60
         )
@@ -185,7 +185,7 @@ async def archived_runs_serve_as_sources(client, runs, *, file: Path, address: s
 
 async def small_outputs_outlast_large_ones(client: AsyncClient, run: str) -> None:
     """An expired file is readable until it is collected."""
-    with patch.object(client, "_fetched", side_effect=NotFound("no such blob")):
+    with patch.object(client._session.blobs, "fetch", side_effect=NotFound("no such blob")):
         rows = await outputs._of_run(client, run)
         with pytest.raises(NotFound, match="expired"):
             await client.jobs.output(run, "large")
@@ -253,7 +253,7 @@ async def test_the_whole_history_outlasts_a_masters_disk_and_comes_back_from_a_b
     async with one_master(first) as old, AsyncClient(old.config.listen) as client:
         for n in range(11):
             run = await client.runs.submit(f"p{n % 2}", [TitanJob(f"j{n}", command=["true"])])
-            await client.cancel(run.id)
+            await client.runs.cancel(run.id)
         await wait_until(client.runs.list, lambda runs: runs[2].archived, timeout_s=60)
         before = await whole_history(old)
         policy = ("cluster", "retention", "get", "--json", "--masters", old.config.listen)
@@ -296,8 +296,8 @@ async def test_every_reader_says_so_exactly_when_runs_of_its_period_were_deleted
         async def cancelled(by: AsyncClient, name: str, day: int) -> int:
             await asyncio.sleep(0.002)  # each has a millisecond of its own
             run, given = new_run_id(), {"parameters": {"day": f"2025-01-0{day}"}}
-            await by._write(SubmitRun(run=run, name=name, jobs=(job("a"),), **given))
-            await by._write(CancelRun(run=run))
+            await by._session.write(SubmitRun(run=run, name=name, jobs=(job("a"),), **given))
+            await by._session.write(CancelRun(run=run))
             return (await by.runs.get(run)).created_ms
 
         async def says(*paths: str) -> dict[str, bool]:
@@ -309,14 +309,14 @@ async def test_every_reader_says_so_exactly_when_runs_of_its_period_were_deleted
             return found
 
         await cancelled(team, "other", 1)
-        await team._write(PruneRuns())
-        await client._write(RemoveNamespace(name="team"))
+        await team._session.write(PruneRuns())
+        await client._session.write(RemoveNamespace(name="team"))
         gone = ("usage", "usage/csv", "runs?namespace=team", "audit?namespace=team")
         assert await says(*gone) == dict.fromkeys(gone, True)
         assert not any((await says(*ACROSS[:-2], "usage?only=default", "audit")).values())
 
         times = [await cancelled(client, "etl", day) for day in (1, 2, 3)]
-        await client._write(SetPipelineRetention(name="etl", runs_max=2))
+        await client._session.write(SetPipelineRetention(name="etl", runs_max=2))
         await wait_until(client.runs.list, lambda runs: len(runs) == 2, timeout_s=60)
         grids = [f"pipelines/etl/{one}" for one in ("history?", "history?fold=true&", "series?")]
         grids.append("pipelines/etl/grid?by=day&")
@@ -349,7 +349,7 @@ async def test_every_reader_says_so_exactly_when_runs_of_its_period_were_deleted
             at = ("--masters", master.config.listen)
             _, out, err = await titan(*command.split(), *at, timeout_s=120)
             assert ("incomplete" in out, err.count("incomplete")) == (False, warnings), command
-        await client._write(PruneRuns())
+        await client._session.write(PruneRuns())
         assert "pruning has deleted 2 runs" in (await titan("status", *at, timeout_s=120))[2]
         policy = await titan("cluster", "retention", "get", *at, timeout_s=120)
         assert "pruning has deleted 2 runs" in policy[1]
@@ -381,8 +381,8 @@ async def test_grids_and_plots_span_a_year_and_say_when_a_limit_cuts_them(
         for day in days:
             run = new_run_id()
             given = {"parameters": {"day": day}, "date": day, "jobs": (job("a"),)}
-            await client._write(SubmitRun(run=run, name="daily", **given))
-            await client._write(CancelRun(run=run))
+            await client._session.write(SubmitRun(run=run, name="daily", **given))
+            await client._session.write(CancelRun(run=run))
         await wait_until(client.runs.list, lambda runs: runs[0].archived, timeout_s=60)
         for limit, count, is_cut in ((366, 366, False), (1000, 400, True)):
             found, is_said = await get(f"series?limit={limit}")

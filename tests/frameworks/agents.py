@@ -40,6 +40,9 @@ async def log_after_a_crash(made: TitanJob, cluster: Cluster, folder: Path) -> s
     kill(cluster.workers[0]).start()
     state = await run.wait(90)
     log = await run.logs("agent")
-    assert (state, (await cluster.client.get_job("agent", run)).attempts) == ("COMPLETED", 2), log
+    assert (state, (await cluster.client.jobs.get("agent", run=run)).attempts) == (
+        "COMPLETED",
+        2,
+    ), log
     steps = await cluster.client.jobs.steps(run, "agent")
     return log + "".join(f"{one.name}|{one.input}|{one.result}|{one.units}\n" for one in steps)

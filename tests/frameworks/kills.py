@@ -29,7 +29,8 @@ from tests.sizes import LONG
 from titan.api.coordination import KvDelete
 from titan.api.steps import STEP_ENTRY
 from titan.errors import Conflict
-from titan.sdk import AsyncClient, TitanJob, step
+from titan.sdk import TitanJob, step
+from titan.sdk.session import Session
 from titan.sdk.task import async_context  # noqa: F401 - once, before the forks
 from titan.sdk.task.turns import _LATEST, Turns
 
@@ -59,7 +60,7 @@ def is_retry() -> bool:
 
 def _die_at(point: int, *, is_before: bool, count: Iterator[int]) -> None:
     """Writes take turns, so that the kill falls between two of them."""
-    write, turn = AsyncClient._write, threading.Lock()
+    write, turn = Session.write, threading.Lock()
 
     async def counted(self: Any, command: Any, **how: Any) -> Any:
         parts = getattr(command, "effects", [command])
@@ -77,7 +78,7 @@ def _die_at(point: int, *, is_before: bool, count: Iterator[int]) -> None:
         finally:
             turn.release()
 
-    AsyncClient._write = counted
+    Session.write = counted
 
 
 def _forget_other_cases() -> None:

@@ -134,7 +134,7 @@ except Exception:
 async def test_a_job_fails_although_it_catches_a_refusal(shared: Cluster) -> None:
     run = await shared.client.runs.submit_job(TitanJob("talk", script_content=CAUGHT, retries=3))
     assert await run.wait() == "FAILED"
-    assert (await shared.client.get_job("talk", run)).attempts == 2
+    assert (await shared.client.jobs.get("talk", run=run)).attempts == 2
     assert "has been changed or deleted" in await run.logs("talk")
 
 

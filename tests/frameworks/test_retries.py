@@ -50,7 +50,7 @@ async def test_a_retry_gets_past_an_error_with_which_the_script_has_exited(share
     job = TitanJob("a", script_content=CAUGHT, env={"CODE": code}, retries=3)
     run = await shared.client.runs.submit_job(job)
     assert await run.wait() == "COMPLETED", await run.logs("a")
-    assert len((await shared.client.get_job("a", run)).history) == 2
+    assert len((await shared.client.jobs.get("a", run=run)).history) == 2
 
 
 BATCH = """

@@ -26,7 +26,7 @@ from tests.front_ends.test_arguments import (
 )
 from titan.master.http.routes import ENDPOINTS
 from titan.sdk import AsyncClient
-from tools.generate_sync import nouns
+from titan.sdk.nouns import all_nouns
 
 _VARYING = re.compile(
     r"\br-(?!0{19})\w{20}\b|\bl-\w{20}\b|\b[0-9a-f]{12,}\b|titan[-_](join|access|token)[\w.-]+"
@@ -70,7 +70,7 @@ async def _call_verb(noun, name, arguments):
 
 
 def _verb_uses():
-    for noun, kind in nouns().items():
+    for noun, kind in all_nouns().items():
         for name, function in inspect.getmembers(kind, inspect.isfunction):
             if name.startswith("_"):
                 continue

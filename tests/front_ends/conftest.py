@@ -31,7 +31,7 @@ from titan.cli.main import cli
 from titan.cli.saved import sync
 from titan.cli.saved.git_checkout import Checkout
 from titan.master.http import hooks
-from titan.sdk.blobs import BlobsApi
+from titan.sdk.blobs import Blobs
 from titan.sdk.transport.retry import Transport
 from titan.spec.model import ScheduleSpec
 from titan.spec.triggers import read as read_triggers
@@ -137,8 +137,8 @@ def recorder(tmp_path_factory):
         patch.setattr(Transport, "_connected", connected)
         patch.setattr(Transport, "_dial", refuse)
         patch.setattr(Transport, "dial_ahead", lambda _: None)
-        patch.setattr(BlobsApi, "_put", put)
-        patch.setattr(BlobsApi, "_download", download)
+        patch.setattr(Blobs, "put", put)
+        patch.setattr(Blobs, "download", download)
         patch.setattr(ask, "anyone_listens", listens)
         patch.setattr("titan.sdk.futures.temporary_cluster.is_another_users", lambda _: False)
         patch.setattr(socket.socket, "connect", refuse)

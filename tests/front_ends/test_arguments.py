@@ -25,10 +25,9 @@ from titan.cli import ask
 from titan.cli.main import cli
 from titan.master.http.endpoint import Call
 from titan.master.http.routes import ENDPOINTS
-from titan.sdk import listing
-from titan.sdk.fleet import FleetApi
-from titan.sdk.nouns.volumes import AsyncVolumes
-from tools.generate_sync import nouns
+from titan.sdk import AsyncClient, listing
+from titan.sdk.nouns import all_nouns
+from titan.sdk.nouns.volumes import Volumes
 
 TEXTS = ("x", "y", *RUNS, "7m", "k=7", "7GB", "@daily", "@weekly", "Asia/Tokyo", "2020-01-02", "2020-01-03",
          "7", "https://x.invalid", "FAILED", "cpus=7", "X=7", "/x", "local", "viewer", "x:7", "y:7", "X",
@@ -241,10 +240,10 @@ def test_every_filter_of_a_list_reaches_its_rows(recorder, monkeypatch):
         applied[path] = {name for name, value in filters.items() if value}
         return list(rows)
 
-    for module in (listing, *(inspect.getmodule(kind) for kind in nouns().values())):
+    for module in (listing, *(inspect.getmodule(kind) for kind in all_nouns().values())):
         monkeypatch.setattr(module, "selected", selected, raising=False)
-    monkeypatch.setattr(FleetApi, "get_fleet", mock.AsyncMock(return_value=None))
-    monkeypatch.setattr(AsyncVolumes, "list", mock.AsyncMock(return_value=[VOLUME]))
+    monkeypatch.setattr(AsyncClient, "get_fleet", mock.AsyncMock(return_value=None))
+    monkeypatch.setattr(Volumes, "list", mock.AsyncMock(return_value=[VOLUME]))
     for path, rows in listing.LISTS.items():
         command = cli.at(path)
         words = [LISTED[path]] if path in LISTED else []

@@ -116,7 +116,7 @@ def test_a_filter_ignores_case_and_refuses_an_unknown_word(recorder, line, word)
 
 def test_the_client_refuses_an_unknown_state(recorder):
     assert on_client(recorder, "runs.list", state="FAILD").error.startswith("UserError")
-    assert on_client(recorder, "list_jobs", run=RUNS[0], state="x").error.startswith("UserError")
+    assert on_client(recorder, "jobs.list", run=RUNS[0], state="x").error.startswith("UserError")
 
 
 def test_the_end_of_a_log_is_cut_at_lines():

@@ -41,7 +41,7 @@ with TitanClient() as client:
         client.triggers.delete(trigger.name)
     for run in client.runs.list(1000):
         with suppress(Conflict):  # The run has ended.
-            client.cancel(run.id)
+            client.runs.cancel(run.id)
 """
 # Brings up the loopback interface of a new network namespace, and runs its arguments as a user.
 ENTER = """

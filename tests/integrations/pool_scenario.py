@@ -251,4 +251,4 @@ async def _run_jobs(cluster: TlsCluster, backend: Backend, marks: Path, *, count
     await backend.remove(first)
     assert await client.runs.wait(run, timeout=PATIENCE_S * 2) == "COMPLETED"
     assert sorted(map(int, (marks / "done").read_text().split())) == list(range(count))
-    assert worker.id not in {job.worker for job in await client.list_jobs(run)}
+    assert worker.id not in {job.worker for job in await client.jobs.list(run)}

@@ -78,7 +78,7 @@ async def test_queue(tmp_path: Path) -> None:
         name = await _a_pending_job_outlives_the_registration_timeout(cluster, run)
         await _an_outage_ends_nothing(cluster, name)
         stranger = await _orphans_and_duplicates_are_cancelled(name)
-        await cluster.client.cancel(run)
+        await cluster.client.runs.cancel(run)
         await until(queue, lambda names: names == [stranger])
 
 
@@ -151,7 +151,7 @@ async def test_allocation(tmp_path: Path) -> None:
         assert "left for jobs" in await cluster.titan("workers")
 
         assert await client.runs.wait(run, timeout=PATIENCE_S) == "COMPLETED"
-        job = await client.get_job("a", run)
+        job = await client.jobs.get("a", run=run)
         assert [one.cause for one in job.history] == ["left", ""]
         await until(queue, lambda names: names == [])
         states = await slurm("squeue", "--noheader", "--states=all", "--format=%T")
@@ -183,6 +183,9 @@ async def test_cancel(tmp_path: Path) -> None:
         await slurm("scancel", f"--name={name}")
         assert await client.runs.wait(run, timeout=PATIENCE_S) == "COMPLETED"
         for job in commands:
-            assert [one.cause for one in (await client.get_job(job, run)).history] == ["left", ""]
+            assert [one.cause for one in (await client.jobs.get(job, run=run)).history] == [
+                "left",
+                "",
+            ]
         await until(queue, lambda names: names == [])
         assert scratch_folders() == []

@@ -95,7 +95,7 @@ async def test_proxies_and_prometheus_follow_a_service(
         await until(caddy, 503)
         await deploy("v1")
         await deploy("v2")
-        await client.stop_service("web")
+        await client.services.stop("web")
         await until(traefik, 404)
         await until(caddy, 503)
         await until(prometheus, [], path="api/v1/targets", read=targets)

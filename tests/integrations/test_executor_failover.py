@@ -96,7 +96,7 @@ async def test_results_equal_local_ones(program: str, tmp_path: Path, monkeypatc
             script.kill()
             script.wait()
         runs = await cluster.client.runs.list()
-        jobs = [job for run in runs for job in await cluster.client.list_jobs(run.id)]
+        jobs = [job for run in runs for job in await cluster.client.jobs.list(run.id)]
         assert {run.state for run in runs} == {"COMPLETED"}
         assert len(runs) == (2 if program is STREAM else 1)
         assert any(job.attempts > 1 for job in jobs)
@@ -107,4 +107,6 @@ async def _progress(cluster: Cluster, run: str) -> int:
     view = await cluster.run_view(run)
     if view.name != "count":
         return view.jobs.get("COMPLETED", 0)
-    return (await cluster.client._read(GetStream(run=view.id, job="count"), StreamView)).count
+    return (
+        await cluster.client._session.read(GetStream(run=view.id, job="count"), StreamView)
+    ).count

@@ -39,7 +39,7 @@ async def test_poetry_uses_its_own_sources_and_credentials(shared, tmp_path, url
     poetry = (uv_program(), "tool", "run", "poetry", "install")
     own = {"POETRY_KEYRING_ENABLED": "false", "POETRY_CACHE_DIR": str(tmp_path / "cache")}
     expected = await locally(project, poetry, **own, **login)
-    await shared.client.set_secret(f"{name}_PASSWORD", PASSWORD)
+    await shared.client.secrets.set(f"{name}_PASSWORD", PASSWORD)
     options = ("--env", f"{name}_USERNAME=user", "--secret", f"{name}_PASSWORD")
     code, out, err = await on(shared, project, *options)
     assert (code, out, expected.count("\n")) == (0, expected, 3), err

@@ -63,7 +63,7 @@ async def minio(need, tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIt
 async def cluster(minio: Minio, tmp_path: Path) -> AsyncIterator[Cluster]:
     async with running(Cluster(tmp_path / "cluster", masters=3, workers=2, slots=1)) as made:
         await made.wait_http()
-        await made.client.set_secret("S3_KEY", SECRET_KEY)
+        await made.client.secrets.set("S3_KEY", SECRET_KEY)
         await made.client.cluster.storage.use("s3://data/titan", **minio.options)
         yield made
 
@@ -105,7 +105,7 @@ async def publish(client: AsyncClient, file: Path, *, size: int = 3 * MIB) -> by
 
 
 async def read(client: AsyncClient, file: Path) -> bytes:
-    return (await client.get_artifact(file.name, file.with_suffix(".copy"))).read_bytes()
+    return (await client._session.artifacts.get(file.name, file.with_suffix(".copy"))).read_bytes()
 
 
 async def test_no_byte_of_a_pipeline_passes_a_master(
@@ -232,7 +232,7 @@ async def test_a_large_upload_outlives_its_leader_in_bounded_memory(
     await until(lambda: any(tmp_path.glob("minio/data/.minio.sys/tmp/*/*/part.1")), True)
     await cluster.kill_leader()
     digest, content, peak = await upload, hashlib.sha256(), before
-    async for piece in cluster.client._pieces(GetBlob(digest=Digest(digest))):
+    async for piece in cluster.client._session.blobs._pieces(GetBlob(digest=Digest(digest))):
         content.update(piece)
         peak = [max(most, one.memory_info().rss) for most, one in zip(peak, processes, strict=True)]
     assert content.hexdigest() == digest
@@ -358,7 +358,7 @@ async def test_with_tls_a_caller_gets_urls_only_for_its_own_blobs(
         credentials = next((tmp_path / "ann").rglob("certificate-and-key.pem")).parent
         monkeypatch.setenv("TITAN_CREDENTIALS", str(credentials))
         async with AsyncClient(at[1]) as admin:
-            await admin.set_secret("S3_KEY", SECRET_KEY)
+            await admin.secrets.set("S3_KEY", SECRET_KEY)
             use = ("cluster", "storage", "use", "s3://data", "--endpoint", minio.endpoint, *at)
             use += ("--access-key", ACCESS_KEY, "--secret-name", "S3_KEY")
             assert "certificate is not trusted" in (await machines.titan(*use))[1]
@@ -382,7 +382,7 @@ async def test_with_tls_a_caller_gets_urls_only_for_its_own_blobs(
         monkeypatch.setenv("TITAN_CREDENTIALS", str(credentials))
         async with AsyncClient(at[1], namespace="other") as eve:
             with pytest.raises(NotFound):
-                await eve._bytes(digest)
+                await eve._session.blobs.read(digest)
             with pytest.raises(AccessDenied):
                 await eve.cluster.storage.use("s3://data", **minio.options)
             await eve.artifacts.publish("file", tmp_path / "file")  # proves that she has it
@@ -393,19 +393,22 @@ async def test_with_tls_a_caller_gets_urls_only_for_its_own_blobs(
 
 async def _urls_grant_one_thing(client: AsyncClient, minio: Minio, digest: Digest) -> None:
     (span,) = [
-        one async for one in client._transport.stream(lambda: GetBlob(digest=digest, direct=True))
+        one
+        async for one in client._session.transport.stream(
+            lambda: GetBlob(digest=digest, direct=True)
+        )
     ]
     assert SECRET_KEY not in span.urls[0]
     for method, url in (("DELETE", span.urls[0]), ("GET", span.urls[0].replace(digest, "0" * 64))):
         with pytest.raises(StoreRefused, match="403"):
             await minio.fetch(method, url)
-    grant = await client._transport.call(StartObject(digest=digest, size=5))
+    grant = await client._session.transport.call(StartObject(digest=digest, size=5))
     with pytest.raises(StoreRefused, match="400"):
         await minio.fetch("PUT", grant.url, b"other", **grant.headers)
 
 
 async def test_wrong_settings_are_refused_with_their_cause(cluster: Cluster, minio: Minio) -> None:
-    await cluster.client.set_secret("WRONG", "wrong-secret")
+    await cluster.client.secrets.set("WRONG", "wrong-secret")
     for url, options, cause in (
         ("s3://absent", {}, "NoSuchBucket"),
         ("s3://data", {"secret": "WRONG"}, "SignatureDoesNotMatch"),

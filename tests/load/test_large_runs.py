@@ -79,14 +79,14 @@ async def test_a_root_with_100_000_children_ends_is_cancelled_and_retried(
     gate.unlink()
     await client.jobs.retry(run, "root")
     await until(three, run.id, {"RUNNING": 1, "PENDING": JOBS}, "root retried")
-    await client.cancel("root", run)
+    await client.jobs.cancel("root", run=run)
     await until(three, run.id, {"CANCELLED": JOBS + 1}, "root cancelled")
     await client.jobs.retry(run, "root")
     gate.write_text("0")
     await until(three, run.id, {"COMPLETED": 1, "PENDING": JOBS}, "root retried and completed")
     await run.cancel()
     assert (await client.runs.get(run)).state in ("RUNNING", "CANCELLED")
-    await client.cancel("job-1", run)  # waits its turn, and comes too late
+    await client.jobs.cancel("job-1", run=run)  # waits its turn, and comes too late
     await until(three, run.id, {"COMPLETED": 1, "CANCELLED": JOBS}, "run cancelled")
     assert (await client.runs.get(run)).over
     writer.cancel()

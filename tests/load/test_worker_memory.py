@@ -62,13 +62,15 @@ async def test_a_worker_keeps_nothing_of_what_is_over(tmp_path):
         user = TitanJob("user", command="sleep 600", uses=["web"], depends_on=["web"])
         held = await client.runs.submit("service", [web, user])
         await wait_until(
-            lambda: client.get_job("user", held), lambda job: job.state == "RUNNING", timeout_s=60
+            lambda: client.jobs.get("user", run=held),
+            lambda job: job.state == "RUNNING",
+            timeout_s=60,
         )
         assert (await client.jobs.exec("user", VISIT, held)).exit_code == 0
         await held.cancel()
 
     async def failover():
-        await client._ask(TransferLeadership(address=""), LeaderNamed)
+        await client._session.ask(TransferLeadership(address=""), LeaderNamed)
         await run()
 
     async def grown():

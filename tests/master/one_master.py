@@ -36,8 +36,8 @@ async def one_master(
     master = OneMaster(MasterConfig(data_dir=data, **given))
     serves = asyncio.Event()
 
-    def say(line):
-        master.said.append(line)
+    def say(text):
+        master.said += text.splitlines()
         serves.set()
 
     running = asyncio.create_task(

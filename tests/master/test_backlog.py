@@ -109,7 +109,7 @@ async def test_a_backlog_that_fills_the_budget_refuses_calls_and_drains(tmp_path
         for name in "abcd":
             await client.store.set(name, "x" * 115_000)
         # A budget below the usage takes that usage as its baseline, so the first calls may start.
-        await client.set_storage_budget("default", memory="1MB")
+        await client.cluster.storage.set("default", memory="1MB")
         enforcer = StorageEnforcer(site.term, site.master.member.peers, site.master.storage)
 
         async def enforce() -> None:
@@ -119,7 +119,7 @@ async def test_a_backlog_that_fills_the_budget_refuses_calls_and_drains(tmp_path
 
         await enforce()
         with pytest.raises(LimitExceeded, match="budget"):
-            await client._write(call_of(0))
+            await client._session.write(call_of(0))
         await site.commit(
             [
                 (

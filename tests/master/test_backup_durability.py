@@ -30,6 +30,7 @@ def test_every_file_and_folder_of_a_backup_and_its_restored_blobs_is_synced(tmp_
 
 
 async def test_a_file_that_cannot_be_fetched_fails_the_backup_with_its_own_error(tmp_path):
-    client = mock.Mock(_get=mock.AsyncMock(side_effect=Unavailable("the bucket refuses")))
+    client = mock.Mock()
+    client._session.blobs.get = mock.AsyncMock(side_effect=Unavailable("the bucket refuses"))
     with pytest.raises(Unavailable):
         await backup._copy(client, BackupPlace(str(tmp_path)), ["a" * 64], tmp_path)

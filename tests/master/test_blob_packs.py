@@ -175,8 +175,8 @@ async def test_results_that_arrive_together_share_a_sync_and_expired_files_leave
 async def test_packs_are_restored(tmp_path):
     old, new, blobs = tmp_path / "old", tmp_path / "new", named(b"a", b"b")
     async with one_master(old) as master, AsyncClient(master.config.listen) as client:
-        await client._transport.cluster_version()
-        await client._store_blobs(blobs)
+        await client._session.transport.cluster_version()
+        await client._session.blobs.put_all(blobs)
     assert (old / "blobs" / "packs").exists()
     made = restore(old, data=new, address=master.config.listen, now_ms=YEAR_2026_MS)
     assert (made.files, made.files_missing, digests_in(new)) == (2, 0, set(blobs))

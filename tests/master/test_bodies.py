@@ -130,7 +130,7 @@ async def test_a_waiting_caller_holds_no_body(tmp_path):
                 async with session.post(url, data=data) as answer:
                     return answer.status
 
-        await sdk._write(SavePipeline(name="f", jobs=(job,), inputs={"data": Input()}))
+        await sdk._session.write(SavePipeline(name="f", jobs=(job,), inputs={"data": Input()}))
         tracemalloc.start()
         try:
             callers = [asyncio.create_task(call()) for _ in range(3)]

@@ -30,7 +30,7 @@ async def post(tmp_path):
                 return answer.status, await answer.json()
 
         async def declared(run, job):
-            spec = await client._read(GetJobSpec(run=run, job=job), JobSpec)
+            spec = await client._session.read(GetJobSpec(run=run, job=job), JobSpec)
             return spec.edition, spec.strict, spec.retries
 
         post.declared = declared

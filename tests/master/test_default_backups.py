@@ -52,14 +52,14 @@ async def test_a_default_backup_restores_its_secrets(tmp_path, keys, verb, capsy
 
 async def test_a_key_is_saved_before_it_is_used_and_is_never_replaced(tmp_path, keys, monkeypatch):
     async with one_master(tmp_path / "old") as master, AsyncClient(master.config.listen) as client:
-        write = client._write
+        write = client._session.write
 
         async def interrupted(command, **options):
             await write(command, **options)
             raise Unavailable("interrupted")
 
         with monkeypatch.context() as patch:
-            patch.setattr(client, "_write", interrupted)
+            patch.setattr(client._session, "write", interrupted)
             with pytest.raises(Unavailable):
                 await client.cluster.backups.set(str(tmp_path / "b"), every=3600)
         (key,) = keys.iterdir()

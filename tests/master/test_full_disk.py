@@ -11,6 +11,7 @@ import pytest
 
 from tests.master.one_master import one_master
 from tests.polling import until
+from titan.api.cluster import SetRetention
 from titan.common import atomic_files
 from titan.consensus.disk import OsFile
 from titan.files import data_folders
@@ -92,7 +93,7 @@ async def test_a_master_starts_on_a_full_disk_and_frees_space(tmp_path, monkeypa
         fill_disk(full)
         async with one_master(data, **settings), AsyncClient([at]) as client:
             await client.runs.cancel(run)
-            await client.set_retention(runs=0)
+            await client._session.write(SetRetention(runs_max=0))
             await until(client.runs.list, [])
             if how == "expired":
                 assert not await has_saved_a_certificate()

@@ -280,7 +280,7 @@ async def test_callers_that_wait_leave_room_for_the_probes(tmp_path, monkeypatch
         AsyncClient(master.config.listen) as sdk,
         aiohttp.ClientSession() as session,
     ):
-        await sdk._write(save)
+        await sdk._session.write(save)
         client, callers = Client(session, master.config.http), []
         for count in range(1, 11):
             asking = client.ask("POST", "/api/v1/pipelines/f/runs?wait=600", data={})

@@ -39,7 +39,7 @@ async def test_edits_keep_the_rest_and_a_repeated_secret_is_set_once(tmp_path):
         spec = ScheduleSpec(
             cron="@yearly", jitter_ms=1001, paused=True, parameters={"a": "1", "b": "1"}
         )
-        await sdk._write(
+        await sdk._session.write(
             SetSchedule(name="s", spec=spec, pipeline="p", version=1, parameters={"c": "1"})
         )
         await ask("POST", "schedules/s/resume", {})

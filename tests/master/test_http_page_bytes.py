@@ -50,7 +50,7 @@ async def test_graphs_events_and_streams(tmp_path):
         async with http.get("/api/v1/events") as reply:
             since = (await reply.json())["items"][0]["index"]
         for run in ("r1", "r2"):
-            await client._write(SubmitRun(run=run, name="p", jobs=tuple(map(job, "abc"))))
+            await client._session.write(SubmitRun(run=run, name="p", jobs=tuple(map(job, "abc"))))
         async with http.get("/api/v1/runs/r1/graph") as reply:
             assert len((await reply.json())["jobs"]) == 3  # a released client gets a whole page
         assert await pages(http, "runs/r1/graph?bounded=true", rows="jobs", cursor="after") == list(

@@ -135,7 +135,7 @@ async def pair(tmp_path, monkeypatch):
         client = await stack.enter_async_context(AsyncClient(at))
         second = await stack.enter_async_context(one_master(tmp_path / "2", http="", join=(at,)))
         await until(voters, 2)
-        await client._store_blobs({FIGURES: b"figures"})
+        await client._session.blobs.put_all({FIGURES: b"figures"})
         (pack,) = (staying / "blobs").glob(PACK_FILES)
         monkeypatch.setattr(RaftNode, "remove_member", remove_member)
         yield SimpleNamespace(

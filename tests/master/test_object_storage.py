@@ -49,12 +49,12 @@ class Setup:
         return await self.client.artifacts.publish("file", self.folder / "file")
 
     async def download(self) -> bytes:
-        path = await self.client.get_artifact("file", self.folder / "copy")
+        path = await self.client._session.artifacts.get("file", self.folder / "copy")
         return path.read_bytes()
 
     async def through_master(self, **part: int) -> bytes:
         """As released clients read."""
-        pieces = self.client._transport.stream(lambda: GetBlob(digest=DIGEST, **part))
+        pieces = self.client._session.transport.stream(lambda: GetBlob(digest=DIGEST, **part))
         return b"".join([piece async for piece in pieces if isinstance(piece, bytes)])
 
     async def until(self, *, on_disk: bool, objects: int) -> None:
@@ -79,8 +79,8 @@ async def setup(
         one_master(tmp_path / "master", **getattr(request, "param", {})) as master,
         AsyncClient(master.config.listen) as client,
     ):
-        await client.set_secret("KEY", "secret")
-        await client.set_storage_budget(memory="default")  # waits for cluster version 7
+        await client.secrets.set("KEY", "secret")
+        await client.cluster.storage.set(memory="default")  # waits for cluster version 7
         yield Setup(client, s3, tmp_path)
 
 
@@ -117,7 +117,9 @@ async def test_a_blob_in_parts_is_readable_while_it_moves_both_ways(
     assert len(setup.s3.keys_of(DIGEST)) == 3
     for offset, length in ((0, 1), (2 * MIB - 1, 2), (MIB + 7, 4 * MIB), (len(DATA) - 5, 99)):
         wanted = DATA[offset : offset + length]
-        assert await setup.client._bytes(DIGEST, offset=offset, length=length) == wanted
+        assert (
+            await setup.client._session.blobs.read(DIGEST, offset=offset, length=length) == wanted
+        )
         assert await setup.through_master(offset=offset, length=length) == wanted
 
     await setup.client.cluster.storage.use("masters", migrate=True)
@@ -149,7 +151,7 @@ async def test_a_damaged_object_is_an_error_until_its_content_is_uploaded_again(
         with pytest.raises(NotFound, match=word):
             await setup.download()
         with pytest.raises(NotFound, match=word):
-            await setup.client._bytes(DIGEST, offset=3 * MIB + 5, length=10)
+            await setup.client._session.blobs.read(DIGEST, offset=3 * MIB + 5, length=10)
         assert (await setup.client.cluster.storage.locations())[1].damaged == 1
 
 
@@ -172,14 +174,14 @@ async def test_uploading_a_split_project_again_replaces_a_lost_part(setup: Setup
     for number in range(4):
         (project / f"{number}.bin").write_bytes(DATA[number * MIB :][:MIB])
     with bundle_project(project, split=True) as packed:
-        await setup.client._put_bundle(packed)
+        await setup.client._session.blobs.put_bundle(packed)
         largest = max(setup.s3.objects, key=lambda key: len(setup.s3.objects[key]))
         assert packed.digest not in largest
         del setup.s3.objects[largest]
         with pytest.raises(NotFound, match="missing"):
-            await setup.client._get_bundle(packed.digest, setup.folder / "archive")
-        await setup.client._put_bundle(packed)
-        await setup.client._get_bundle(packed.digest, setup.folder / "archive")
+            await setup.client._session.blobs.get_bundle(packed.digest, setup.folder / "archive")
+        await setup.client._session.blobs.put_bundle(packed)
+        await setup.client._session.blobs.get_bundle(packed.digest, setup.folder / "archive")
 
 
 @pytest.mark.parametrize("verifies", [True, False])
@@ -193,9 +195,9 @@ async def test_other_content_cannot_be_published_under_a_digest(
         for at in range(offset, end, block):
             yield bytes(min(block, end - at))
 
-    ask = setup.client._transport.call
+    ask = setup.client._session.transport.call
     with pytest.raises(Exception, match="BadDigest" if verifies else "does not match its digest"):
-        await setup.client._objects.upload(DIGEST, len(DATA), blocks, ask=ask)
+        await setup.client._session.objects.upload(DIGEST, len(DATA), blocks, ask=ask)
     grant = await ask(StartObject(digest=DIGEST, size=len(DATA)))
     with pytest.raises(Conflict, match="cannot verify"):
         await ask(FinishObject(digest=DIGEST, size=len(DATA), ticket=grant.ticket, checksums=b""))

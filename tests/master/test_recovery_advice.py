@@ -58,7 +58,7 @@ def test_a_master_without_a_leader_names_the_recovery_though_its_peers_are_conne
 async def test_a_restore_without_its_keys_can_be_repeated_with_them(tmp_path):
     key, place = tmp_path / "key", tmp_path / "backups"
     async with one_master(tmp_path / "old") as master, AsyncClient(master.config.listen) as client:
-        await client.set_secret("A", "value")
+        await client.secrets.set("A", "value")
         await client.cluster.recovery_key.create(key)
         assert (
             await titan("cluster", "backups", "create", "--to", place, at=master.config.listen) == 0

@@ -63,7 +63,7 @@ async def drill(folder: Path, prepare=None, **options) -> AsyncIterator[Drill]:
     async with one_master(folder / "original") as master:
         original, copy = master.config.listen, f"127.0.0.1:{quiet_ports(1)[0][0]}"
         async with AsyncClient(original) as client:
-            await client._transport.cluster_version()
+            await client._session.transport.cluster_version()
             if prepare:
                 await prepare(client, original)
         assert await titan("cluster", "backups", "create", "--to", backups, at=original) == 0
@@ -111,7 +111,7 @@ async def test_a_list_of_members_costs_one_connection():
 
     masters = [await listen("127.0.0.1:0", greet) for _ in range(3)]
     async with AsyncClient([one.address for one in masters]) as client:
-        await client._transport.retry(lambda *_: asyncio.sleep(0))
+        await client._session.transport.retry(lambda *_: asyncio.sleep(0))
     for one in masters:
         one.close()
         await one.wait_closed()
@@ -291,7 +291,7 @@ async def test_a_returned_majority_is_not_used_beside_a_copy_at_a_members_addres
     try:
         async with AsyncClient([first, second]) as client:
             with pytest.raises(Conflict) if is_refused else contextlib.nullcontext() as raised:
-                await client._transport.retry(lambda *_: asyncio.sleep(0))
+                await client._session.transport.retry(lambda *_: asyncio.sleep(0))
         assert not is_refused or raised.value.reason == "mixed_clusters"
     finally:
         for one in masters:

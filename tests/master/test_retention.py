@@ -127,12 +127,12 @@ async def test_the_leader_enforces_a_limit_in_its_namespace_only(
         AsyncClient(master.config.listen) as default,
         AsyncClient(master.config.listen, namespace="team") as team,
     ):
-        await team.set_pipeline_retention("etl", runs=1)
+        await team.cluster.retention.set(pipeline="etl", runs=1)
         for client in (default, team) * 2:
             run = await client.runs.submit("etl", [TitanJob("a", command="true")])
             await run.cancel()
-        assert [one.name for one in await team.list_pipeline_retention()] == ["etl"]
-        assert await default.list_pipeline_retention() == []
+        assert [one.name for one in await team.cluster.retention._of_pipelines()] == ["etl"]
+        assert await default.cluster.retention._of_pipelines() == []
         (left,) = await wait_until(team.runs.list, lambda runs: len(runs) == 1, timeout_s=20)
         assert left.id == run.id
         assert len(await default.runs.list()) == 2

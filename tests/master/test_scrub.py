@@ -205,7 +205,7 @@ async def three(tmp_path, hurried, monkeypatch):
         client = await stack.enter_async_context(AsyncClient(at))
         blobs = dict(content_of(n, 50 + n % 2 * BLOB_CACHED_BYTES_MAX) for n in range(30))
         for digest, content in blobs.items():
-            await client._store_blobs({digest: content})
+            await client._session.blobs.put_all({digest: content})
         for count in (2, 3):
             joining = one_master(tmp_path / str(count), join=(at,))
             masters.append(await stack.enter_async_context(joining))
@@ -261,7 +261,7 @@ async def test_what_has_lost_a_file_is_named_in_its_namespace_until_it_is_upload
         for fault, master in zip(FAULTS, three.masters, strict=True):
             fault(master.config.data_dir, digest)
         with pytest.raises(errors.FileLost) as refusal:
-            await red.get_artifact("report", tmp_path / "copy")
+            await red.artifacts.get("report", tmp_path / "copy")
         assert (refusal.value.code, refusal.value.exit_code) == ("unavailable", 69)
         await until(losses, ["artifact report"])
         assert (await losses("default"), await lost_at_the_leader()) == ([], 1)
@@ -287,8 +287,8 @@ async def test_a_master_that_cannot_store_a_copy_passes_on_that_of_another(
     monkeypatch.setattr(Uploads, "receive", receive)
     (leader / "blobs" / digest[:2] / digest).unlink()
     async with asyncio.timeout(20):
-        assert await three.client._cluster.fetch(digest) == content
-        connection = await three.client._transport._greet(three.masters[0].config.listen)
+        assert await three.client._session.fetch(digest) == content
+        connection = await three.client._session.transport._greet(three.masters[0].config.listen)
         with closing(connection):
             channel = connection.open(GetBlob(digest=digest, offset=7, length=20))
             assert b"".join([piece async for piece in channel]) == content[7:27]
@@ -302,7 +302,7 @@ async def test_an_upload_into_an_unwritable_folder_names_the_cause(three, monkey
 
     monkeypatch.setattr(Uploads, "receive", receive)
     content = b"new"
-    connection = await three.client._transport._greet(three.masters[0].config.listen)
+    connection = await three.client._session.transport._greet(three.masters[0].config.listen)
     channel = connection.open(PutBlob(digest=hashlib.sha256(content).hexdigest(), size=3))
     with closing(connection), pytest.raises(errors.Unavailable, match="refused"):
         await channel.result(20)

@@ -15,6 +15,7 @@ from tests.cluster.cluster import wait_until
 from tests.fsm.driver import MachineDriver, job
 from tests.fsm.logs import long_log
 from tests.master.one_master import one_master
+from titan.api.cluster import SetRetention
 from titan.api.commands import KINDS, VERSION, decode_client_command, encode_command
 from titan.api.files import PublishBlob
 from titan.api.pipeline_changes import ApplyPipelineChanges
@@ -127,11 +128,11 @@ async def test_a_full_namespace_is_refused_by_name_and_can_free_space(tmp_path):
         AsyncClient(masters=[master.config.listen], namespace="a") as user,
     ):
         with pytest.raises(UserError, match="between 1 MB"):
-            await admin.set_storage_budget("a", memory=512)
-        await admin.set_storage_budget("a", memory="4MB")
-        await admin.set_channel("ops", f"http://{master.config.listen}/", on={"storage": 0})
+            await admin.cluster.storage.set("a", memory=512)
+        await admin.cluster.storage.set("a", memory="4MB")
+        await admin.channels.set("ops", f"http://{master.config.listen}/", on={"storage": 0})
         for client, run in ((user, "mine"), (admin, "other")):
-            await client._write(SubmitRun(run=run, name="big", jobs=flood.LARGE))
+            await client._session.write(SubmitRun(run=run, name="big", jobs=flood.LARGE))
         with pytest.raises(LimitExceeded, match=r"namespace a uses .* budget of 3.8 MiB \(keys: "):
             await fill(user)
         assert len(await user.store.list("page/")) == 19
@@ -140,8 +141,8 @@ async def test_a_full_namespace_is_refused_by_name_and_can_free_space(tmp_path):
         (notice,) = await wait_until(admin.channels.messages, bool, timeout_s=30)
         assert "namespace a uses" in notice.what
 
-        await user._write(CancelRun(run="mine"))
-        await admin._write(CancelRun(run="other"))
+        await user._session.write(CancelRun(run="mine"))
+        await admin._session.write(CancelRun(run="other"))
         assert await user.cluster.storage.prune(older_than=3600) == 0
         assert await user.cluster.storage.prune(older_than=0) == 1
         assert (await admin.runs.get("other")).over
@@ -150,7 +151,7 @@ async def test_a_full_namespace_is_refused_by_name_and_can_free_space(tmp_path):
         file = tmp_path / "model"
         file.write_bytes(bytes(2 * MIB))
         await user.artifacts.publish("model", file)
-        await admin.set_storage_budget("a", disk="1MB")
+        await admin.cluster.storage.set("a", disk="1MB")
         with pytest.raises(LimitExceeded, match=r"2\.0 MiB of its disk budget"):
             await user.artifacts.publish("copy", file)
         await wait_until(user.runs.pauses, bool, timeout_s=30)
@@ -165,18 +166,18 @@ async def test_a_full_disk_accepts_deletes_cancels_and_retention(tmp_path, monke
         one_master(tmp_path) as master,
         AsyncClient(masters=[master.config.listen]) as client,
     ):
-        await client.set_storage_budget(disk="1MB")
+        await client.cluster.storage.set(disk="1MB")
         (tmp_path / "large").write_bytes(bytes(MIB))
         with pytest.raises(DiskFull, match="disk budget of 976"):
             await client.artifacts.publish("large", tmp_path / "large")
         await client.store.set("a", "1")
-        await client._write(SubmitRun(run="r", name="r", jobs=flood.LARGE))
+        await client._session.write(SubmitRun(run="r", name="r", jobs=flood.LARGE))
         monkeypatch.setattr(OsDisk, "free_bytes", lambda *_: 0)
         with pytest.raises(DiskFull):
             await client.store.set("b", "1")
         assert await client.store.delete("a")
-        await client._write(CancelRun(run="r"))
-        await client.set_retention(runs=0)
+        await client._session.write(CancelRun(run="r"))
+        await client._session.write(SetRetention(runs_max=0))
         await wait_until(client.runs.list, lambda runs: not runs, timeout_s=30)
 
 
@@ -192,14 +193,14 @@ async def test_a_sync_that_only_deletes_passes_a_full_budget_and_disk(tmp_path, 
         one_master(tmp_path) as master,
         AsyncClient(masters=[master.config.listen]) as client,
     ):
-        await client.set_storage_budget(memory="1MB")
-        await client._write(ApplyPipelineChanges(steps=saves))
+        await client.cluster.storage.set(memory="1MB")
+        await client._session.write(ApplyPipelineChanges(steps=saves))
         with pytest.raises(LimitExceeded):
             await fill(client)
         with pytest.raises(LimitExceeded):
-            await client._write(ApplyPipelineChanges(steps=(*deletes[:2], saves[1])))
+            await client._session.write(ApplyPipelineChanges(steps=(*deletes[:2], saves[1])))
         monkeypatch.setattr(OsDisk, "free_bytes", lambda *_: 0)
-        await client._write(ApplyPipelineChanges(steps=deletes))
+        await client._session.write(ApplyPipelineChanges(steps=deletes))
         assert not await client.pipelines.list()
 
 

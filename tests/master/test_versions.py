@@ -89,8 +89,8 @@ async def test_a_stored_hold_keeps_a_newer_master_at_the_version(tmp_path, monke
         one_master(tmp_path, http="") as master,
         AsyncClient([master.config.listen], deadline=10) as client,
     ):
-        version = await client._transport.cluster_version()
-        await client._write(Bar(holder=hold_of(version)))
+        version = await client._session.transport.cluster_version()
+        await client._session.write(Bar(holder=hold_of(version)))
         monkeypatch.setattr(commands, "VERSION", version + 1)
         (own,) = (await client.cluster.status()).masters
     assert (own.version, own.supports, own.holds_version) == (version, version + 1, True)

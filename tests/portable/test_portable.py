@@ -155,7 +155,7 @@ def test_a_job_outlives_the_leader_and_leaves_no_process_when_it_is_cancelled(
     run.cancel()
     assert run.wait(TIMEOUT_S) == "CANCELLED"
     wait_until(lambda: not any(map(is_running, pids)))
-    assert client.get_job("family", run).attempts == 1
+    assert client.jobs.get("family", run=run).attempts == 1
     assert all(map(is_running, other_pids))
     other.cancel()
 
@@ -243,13 +243,13 @@ def test_a_memory_limit_is_enforced(client):
     job = TitanJob("large", script_content=script, resources={"memory": "100MiB"}, retries=0)
     run = client.runs.submit("memory", [job])
     assert run.wait(TIMEOUT_S) == "FAILED"
-    assert client.get_job("large", run).history[-1].cause == "out_of_memory"
+    assert client.jobs.get("large", run=run).history[-1].cause == "out_of_memory"
 
 
 def test_missing_capabilities_are_named(client, tmp_path):
     run = client.runs.submit("waits", [TitanJob("a", command="true", isolation="sandbox")])
     wait_until(lambda: "sandbox" in client.jobs.why(run, "a").text.lower())
-    assert client.get_job("a", run).attempts == 0
+    assert client.jobs.get("a", run=run).attempts == 0
     run.cancel()
     check = ("-m", "titan", "worker", "--check", "--data", tmp_path)
     done = python(*check)

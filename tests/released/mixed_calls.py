@@ -113,7 +113,7 @@ def move_while_suspended(client, folder, tag):
 
 
 def is_suspended(client, run):
-    jobs = client.list_jobs(run)
+    jobs = client.jobs.list(run)
     return any(job.state != "RUNNING" and job.history[-1].cause == "suspended" for job in jobs)
 
 

@@ -62,7 +62,7 @@ async def deploy_agent(cluster, folder, env):
 
 async def attempts_ended(client, run, count):
     job = await wait_until(
-        lambda: client.get_job("agent", run),
+        lambda: client.jobs.get("agent", run=run),
         lambda job: len(job.history) >= count and job.state != "RUNNING",
         timeout_s=2 * PATIENCE_S,
     )

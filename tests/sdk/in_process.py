@@ -111,7 +111,7 @@ class _Client(TitanClient):
 
     def _new_async_client(self):
         client = object.__new__(AsyncClient)
-        client._cluster = MachineCluster(self._world)
+        client._session = MachineCluster(self._world)
         return client
 
 

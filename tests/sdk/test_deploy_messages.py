@@ -13,30 +13,30 @@ import pytest
 from titan.api.services import ListExits, ServiceStatus
 from titan.errors import Conflict, DeployFailed, NotFound, Unavailable
 from titan.ids import JobId, RunId
-from titan.sdk.nouns.services import AsyncServices
-from titan.sdk.services import ServicesApi
+from titan.sdk.nouns.services import Services
+from titan.sdk.session import Session
 
 
-class Silent(ServicesApi):
+class Silent(Session):
     """Masters that take a stop, and answer nothing else."""
 
     def __init__(self) -> None:
         pass
 
-    async def _read(self, query: Any, *_: Any, **__: Any) -> Any:
+    async def read(self, query: Any, *_: Any, **__: Any) -> Any:
         if isinstance(query, ListExits):
             return []
         raise Unavailable("no master answered")
 
-    async def _write(self, command: Any, **_: Any) -> Any:
+    async def write(self, command: Any, **_: Any) -> Any:
         return command.names
 
 
-class Shop(AsyncServices):
+class Shop(Services):
     """A cluster on which the file named `shop` has started `redis`."""
 
     def __init__(self, *, is_deployed: bool = True) -> None:
-        super().__init__(Silent())
+        super().__init__(None, Silent())
         self.is_deployed = is_deployed
 
     async def status(self, name: str) -> ServiceStatus:

@@ -1,26 +1,27 @@
 """Following a job's log when an attempt's log is lost with its worker."""
 
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
 from titan.errors import NotFound
-from titan.sdk.logs import LogsApi
+from titan.sdk.logs import Logs
+from titan.sdk.nouns.jobs import Jobs
 
 
-class Attempts(LogsApi):
+class Attempts(Logs):
     """A job whose attempts have these logs; None is a lost one."""
 
     def __init__(self, *logs):
         self.logs = logs
-
-    async def get_job(self, job_id, run):
-        return SimpleNamespace(live=1)
+        job = AsyncMock(return_value=SimpleNamespace(live=1))
+        self.jobs = Jobs(None, SimpleNamespace(logs=self, job=job, run_named=AsyncMock()))
 
     async def _next_attempt(self, job, told):
         return SimpleNamespace(live=told + 1) if told < len(self.logs) else None
 
-    async def _attempt_log(self, job, attempt, **how):
+    async def of_attempt(self, job, attempt, **how):
         if self.logs[attempt - 1] is None:
             raise NotFound("the worker is lost")
         yield self.logs[attempt - 1]

@@ -41,7 +41,7 @@ async def test_a_decision_counts_once_through_cuts(make_cluster: Make, seed: int
         assert refused.value.reason == "gate_decided"
         assert await run.get_output("ok") == {"n": 4}
         assert await client.jobs.output("after") is None
-        view = await client.get_job("ok")
+        view = await client.jobs.get("ok")
         assert [(one.by, one.comment) for one in view.decisions] == [(owner(), "fine")]
 
 
@@ -106,7 +106,7 @@ async def test_saving_and_starting_take_effect_once_through_cuts(
         assert state.runs[run.id].parameters == {"day": "monday", "n": 3}  # type: ignore[index]
         with pytest.raises(InvalidSpec, match="day is required"):
             await client.pipelines.run("p", 1)
-        assert await client.delete_saved_dag("p") == 2
+        assert await client.pipelines.delete("p") == 2
         with pytest.raises(NotFound):
             await client.pipelines.run("p")
 

@@ -10,7 +10,10 @@ import pytest
 from titan import sdk
 from titan.integrations.futures import TitanExecutor
 from titan.sdk.graph.task import TaskOptions
-from titan.sdk.nouns.sync_verbs import Budgets, Pipelines, Pools, Runs
+from titan.sdk.nouns.budgets import Budgets
+from titan.sdk.nouns.pipelines import Pipelines
+from titan.sdk.nouns.pools import Pools
+from titan.sdk.nouns.runs import Runs
 from titan.sdk.open_runs.run import OpenRun
 from titan.sdk.task.step_function import KeyedStep
 

@@ -125,7 +125,7 @@ async def test_a_block_keeps_its_lock_longer_than_its_time_to_live(make_cluster:
                 await asyncio.sleep(0.005)
             assert lock.is_held
             assert cluster.machine.state.locks["l"].holders
-        assert not client._cluster._side_tasks
+        assert not client._session._side_tasks
 
 
 async def test_who_waits_long_keeps_its_place_and_who_lost_it_queues_again(

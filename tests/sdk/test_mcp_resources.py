@@ -32,7 +32,7 @@ async def test_one_of_many_files_is_read_from_their_pack(
 
     client = AsyncClient()  # it never connects
     monkeypatch.setattr(type(client.jobs), "artifacts", listed)
-    monkeypatch.setattr(client, "_download", download)
+    monkeypatch.setattr(client._session.blobs, "download", download)
     from titan.mcp.resources import Resources
 
     assert await Resources(client).job_file(f"r-{1:020}", "job", "a.txt") == content.decode()

@@ -72,7 +72,7 @@ async def test_wrong_edits_are_told_before_anything_is_sent(make_cluster: Make) 
         with pytest.raises(InvalidSpec, match="no changes specified"):
             await client.jobs.set(run, "b")
         with pytest.raises(InvalidSpec, match="a → b → a"):
-            await client.set_parents(run, "a", ["b"])
+            await client.jobs.set(run, "a", depends_on=["b"])
         with pytest.raises(NotFound):
             await client.jobs.skip(run, "nowhere")
         with pytest.raises(NotFound):
@@ -108,11 +108,11 @@ async def test_a_task_changes_its_run_until_its_attempt_has_ended(
     me = cluster.start_job(run.id, "a")
     monkeypatch.setenv("TITAN_ATTEMPT", str(me.attempt))
     async with AsyncClient(cluster.addresses) as inside:
-        await inside.set_priority(run.id, "b", 7)
+        await inside.jobs.set(run.id, "b", priority=7)
         assert (await inside.runs.revisions(run.id))[0].by == "job 'a', attempt 1"
         cluster.finish_attempt(AttemptId(me.attempt))
         with pytest.raises(Conflict) as refused:
-            await inside.set_priority(run.id, "b", 8)
+            await inside.jobs.set(run.id, "b", priority=8)
         assert refused.value.reason == "attempt_not_live"
 
 
@@ -135,7 +135,7 @@ async def test_dead_letters_are_replayed_one_by_one_and_by_filter(make_cluster: 
         assert await client.dlq.replay_all() == 0
         assert not cluster.machine.state.dead
         die(cluster, runs[1].id, "a")
-        await client.rerun(runs[1])
+        await client.runs.rerun(runs[1])
         job = cluster.machine.state.runs[RunId(runs[1].id)].jobs["a"]  # type: ignore[index]
         assert (job.state, len(job.history)) == ("PENDING", 4)
 
@@ -148,12 +148,12 @@ def test_the_client_without_asyncio_does_the_same(addresses: tuple[str, FakeClus
         assert client.runs.undo(run) > edits.revision
         assert [len(one.edits) for one in client.runs.revisions(run)] == [3, 2]
         client.jobs.reroute(run, "b", "GPU", affinity=True)
-        client.set_resources(run, "b", {"gpus": 1})
-        client.set_requirement(run, "b", ["GPU", "BIG"])
+        client.jobs.set(run, "b", resources={"gpus": 1})
+        client.jobs.set(run, "b", worker_tags=["GPU", "BIG"])
         fields = client.runs.graph(run).jobs[1].fields
         assert (fields.requirement, fields.affinity) == (("BIG", "GPU"), True)
-        client.cancel("a", run)
-        client.rerun_from(run, "a")
-        client.cancel(run)
-        client.rerun(run)
-        assert {job.state for job in client.list_jobs(run)} == {"PENDING"}
+        client.jobs.cancel("a", run=run)
+        client.jobs.rerun(run, "a")
+        client.runs.cancel(run)
+        client.runs.rerun(run)
+        assert {job.state for job in client.jobs.list(run)} == {"PENDING"}

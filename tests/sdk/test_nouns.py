@@ -15,19 +15,19 @@ from tests.cli.test_conventions import ROOT, flags_of, walk
 from tests.cluster.cluster import wait_until
 from titan.errors import NotFound, UserError
 from titan.sdk import AsyncClient, TitanClient, TitanJob
+from titan.sdk.nouns import all_nouns
 from titan.spec.fields import JOB_FIELDS
 from titan.spec.json_schema import json_schema
-from tools import generate_sync
 
 NOUNS = {
     path: [name for name, _ in inspect.getmembers(kind, inspect.isfunction) if name[0] != "_"]
-    for path, kind in generate_sync.nouns().items()
+    for path, kind in all_nouns().items()
 }
 UNIT = re.compile(r"_(s|ms|seconds|mb|bytes)$")
 # Arguments without an option: objects that only a program has, or a second command's work.
 PYTHON_ONLY = {
     "agent_run_id", "base_version", "budget", "ca", "concurrency", "idempotency_key", "if_lock",
-    "target", "job", "gate",  # RUN JOB, of which a command may omit the first
+    "run_or_job", "run_or_gate", "job", "gate",  # RUN JOB, of which a command may omit the first
     "notify", "reconstruct", "source", "wait",
     "jobs.rerun:job", "runs.signal:job", "pipelines.run:timeout",
     "pipelines.set:parameters", "pipelines.set:description", "tokens.create:user",
@@ -191,7 +191,7 @@ def test_the_nouns_work_in_both_clients(shared):
 def test_the_nouns_read_numbers_and_times_as_the_commands_do(shared):
     with TitanClient(shared.addresses) as client:
         client.channels.set("a", "http://127.0.0.1:1/", on={"late": 90}, digest=900)
-        client.set_channel("b", "http://127.0.0.1:1/", on={"late": 90})
+        client.channels.set("b", "http://127.0.0.1:1/", on={"late": 90})
         assert [one.on for one in client.channels.list()] == [{"late": 90_000}, {"late": 90}]
         for name in "ab":
             client.channels.delete(name)

@@ -23,7 +23,7 @@ from titan.sdk import (
     TitanJob,
 )
 from titan.sdk.locks import AsyncLock
-from titan.sdk.nouns import sync_verbs
+from titan.sdk.nouns import all_nouns
 from titan.sdk.sync_client import Lock
 from titan.sdk.verb_suggestions import _VERBS, suggestion
 from tools import generate_sync
@@ -83,56 +83,18 @@ CLIENT = {
     "close": "",
     "trust": "",
     "get_fleet": "run_id=None",
-    "create_join_token": "role, *, uses=1, valid_s=86400, namespaces=(), require_isolation=False, "
-    "about=''",
-    "set_secret": "name, value, *, pipelines=None",
-    "set_channel": "name, address='', *, on=None, quiet=None, digest=None, timezone=None, urgent=None",
-    "set_storage_budget": "name='*', *, memory=None, disk=None",
-    "list_pipeline_retention": "",
-    "set_pipeline_retention": "name, *, runs=None, keep_s=None, size=None, completed_s=None",
-    "set_team": "name, *, share=None, quota=None",
     "get_attention": "namespaces=()",
     "usage": "*, since=None, until=None, by=('namespace', 'user', 'pipeline'), namespaces=()",
-    "create_access_token": "owner, *, role='', valid_s=7776000, about='', may=(), namespaces=()",
-    "revoke_token": "token_id",
     "who_am_i": "",
-    "end_sessions": "name",
-    "remove_user": "name, *, to='', pause=False, keep_tokens=()",
-    "hand_over": "name, *, to='', pause=False",
-    "list_owned": "name",
-    "set_recovery_key": "public_key",
-    "bar": "holder, *, lift=False",
     "submit": "task, /, *args, **kwargs",
     "map": "task, *iterables, timeout=None, return_exceptions=False, progress=True, idempotency_key=None",
     "as_completed": "calls, timeout=None",
     "stream": "run, node, timeout=None",
     "submit_pipeline": "graph, *, labels=None, budget=None, no_cache=False, "
     "idempotency_key=None, date=None",
-    "add_jobs": "run, jobs",
     "get_job": "job_id, run=None",
-    "list_jobs": "run, *, state=''",
     "log_streams": "job_id, run=None, *, follow=False",
-    "delete_saved_dag": "name, version=None",
-    "backfill_schedule": "name, start, end",
-    "cancel": "target, run=None, *, reason='', clean_up=False",
-    "stop_service": "job_id, run=None",
-    "service_history": "name",
-    "upload_file": "path",
-    "get_artifact": "key, save_path=None",
-    "fetch_artifact": "name, save_path=None, run=None",
     "publish_checkpoint": "folder",
-    "download_artifacts": "run, job=None, pattern='**', to='.', *, together=False",
-    "set_worker_mode": "worker, mode, *, timeout_s=None, reason=''",
-    "remove_environments": "ids, *, worker=''",
-    "get_retention": "",
-    "set_retention": "*, runs=None, jobs=None, keep_s=None, files_s=None, size=None, "
-    "history_s=None, reset=False",
-    "set_priority": "run, job, priority",
-    "set_requirement": "run, job, requirement",
-    "set_resources": "run, job, resources",
-    "set_parents": "run, job, parents",
-    "rerun": "run, *, from_='', code=None, reason=''",
-    "rerun_from": "run, job, *, code=None, reason=''",
     "audit": "limit=100, *, who='', about='', kind='', action='', since=None, until=None",
 }
 HANDLE = {
@@ -262,7 +224,7 @@ def test_the_reference_shows_every_public_name_and_no_other() -> None:
         if not name.startswith("_") and not inspect.ismodule(value)
     }
     assert own - {"TYPE_CHECKING", "annotations"} <= set(titan.sdk.__all__)
-    nouns = {f"client.{noun}" for noun in generate_sync.nouns()}
+    nouns = {f"client.{noun}" for noun in all_nouns()}
     assert documented().keys() == {*titan.sdk.__all__, *titan.testing.__all__, *nouns}
 
 
@@ -286,12 +248,16 @@ def test_the_reference_shows_every_member_of_the_clients_and_handles(name: str) 
     assert name != plain or own == shared
 
 
-@pytest.mark.parametrize(("path", "kind"), generate_sync.nouns().items())
+@pytest.mark.parametrize(("path", "kind"), all_nouns().items())
 def test_the_reference_shows_every_verb_of_a_noun(path: str, kind: type) -> None:
-    assert documented()[f"client.{path}"] is None
-    twin = getattr(sync_verbs, kind.__name__.removeprefix("Async"))
-    assert members(twin) == members(kind)
-    assert [verb for verb in members(twin) if not getattr(twin, verb).__doc__] == []
+    parts = all_nouns(kind)
+    assert documented()[f"client.{path}"] == members(kind) - {*parts}
+    with TitanClient("127.0.0.1:1") as client:
+        noun = attrgetter(path)(client)
+        for name in members(kind) - {*parts}:
+            assert getattr(noun, name).__doc__, name
+            assert not inspect.iscoroutinefunction(getattr(noun, name)), name
+            assert signature(getattr(noun, name)) == signature(getattr(kind, name))
 
 
 @pytest.mark.parametrize("kind", [TitanClient, AsyncClient])

@@ -24,9 +24,9 @@ async def test_results_that_have_arrived_are_returned_although_the_time_ends(mon
         wanted.clear()
 
     async with AsyncClient("127.0.0.1:1") as client:
-        monkeypatch.setattr(client._results, "_moments", moments)
-        monkeypatch.setattr(client._results, "_take_over", take_over)
-        assert await client._results.values("run", ["job"], timeout=0.01) == {"job": 7}
+        monkeypatch.setattr(client._session.results, "_moments", moments)
+        monkeypatch.setattr(client._session.results, "_take_over", take_over)
+        assert await client._session.results.values("run", ["job"], timeout=0.01) == {"job": 7}
 
 
 async def test_a_timeout_during_the_last_download_is_raised(monkeypatch) -> None:
@@ -35,7 +35,7 @@ async def test_a_timeout_during_the_last_download_is_raised(monkeypatch) -> None
         yield [Mock(id="job", over=True, state="COMPLETED", transient=False)], False
 
     async with AsyncClient("127.0.0.1:1") as client:
-        monkeypatch.setattr(client._results, "_moments", moments)
-        monkeypatch.setattr(client._results, "value", lambda *_: asyncio.Event().wait())
+        monkeypatch.setattr(client._session.results, "_moments", moments)
+        monkeypatch.setattr(client._session.results, "value", lambda *_: asyncio.Event().wait())
         with pytest.raises(TimedOut):
-            await client._results.values("run", ["job"], timeout=0.01)
+            await client._session.results.values("run", ["job"], timeout=0.01)

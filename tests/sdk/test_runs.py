@@ -48,8 +48,8 @@ async def test_a_run_is_submitted_followed_and_ends(make_cluster: Make) -> None:
         assert (view.name, view.agent_run_id, view.jobs) == ("demo", "agents", {"PENDING": 2})
         waiting = asyncio.create_task(run.wait(timeout=10))
         cluster.finish(run.id, "a")
-        assert (await client.get_job("DAG-a")).state == "COMPLETED"
-        assert (await client.get_job("b", run)).state == "PENDING"
+        assert (await client.jobs.get("DAG-a")).state == "COMPLETED"
+        assert (await client.jobs.get("b", run=run)).state == "PENDING"
         cluster.finish(run.id, "b")
         assert await waiting == "COMPLETED"
         assert (await client.runs.get(run)).state == await run.status() == "COMPLETED"
@@ -146,7 +146,7 @@ async def test_jobs_are_added_to_a_live_run_with_files_of_their_own(
         with pytest.raises(NotFound):
             await client.runs.get("r-00000000000000000000")
         with pytest.raises(NotFound):
-            await client.cancel("nobody")
+            await client.runs.cancel("nobody")
 
 
 async def test_a_failed_job_is_retried_and_a_live_one_is_not(make_cluster: Make) -> None:
@@ -159,7 +159,7 @@ async def test_a_failed_job_is_retried_and_a_live_one_is_not(make_cluster: Make)
         cluster.finish(run.id, "a", exit_code=3)
         assert await run.wait(10) == "FAILED"
         await client.jobs.retry("a")
-        assert (await client.get_job("a")).state == "PENDING"
+        assert (await client.jobs.get("a")).state == "PENDING"
 
 
 async def test_yaml_travels_as_one_bundle_and_its_end_is_awaited(
@@ -188,17 +188,20 @@ async def test_uploads_arrive_whole_through_cuts_and_are_not_repeated(
     file = tmp_path / "data"
     file.write_bytes(data)
     async with AsyncClient(cluster.addresses) as client:
-        digest = await client.upload_file(file)
+        digest = await client.artifacts.upload(file)
         assert cluster.blobs == {digest: data}
         assert digest == hashlib.sha256(data).hexdigest()
         cluster.fault_rate = 0.0
         sent = client.bytes_uploaded
-        assert await client.upload_file(file) == digest
+        assert await client.artifacts.upload(file) == digest
         assert client.bytes_uploaded == sent >= len(data)
-        assert await client.get_artifact("uploads/data", tmp_path / "back") == tmp_path / "back"
+        assert (
+            await client._session.artifacts.get("uploads/data", tmp_path / "back")
+            == tmp_path / "back"
+        )
         assert (tmp_path / "back").read_bytes() == data
-        assert await client.fetch_artifact("data", tmp_path / "again") is not None
-        assert await client.fetch_artifact("nonsense", tmp_path / "x") is None
+        assert await client._session.artifacts.fetch("data", tmp_path / "again") is not None
+        assert await client._session.artifacts.fetch("nonsense", tmp_path / "x") is None
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -301,15 +304,15 @@ async def test_a_job_may_be_called_as_titan_v1_printed_jobs(
         ]
         run = await client.runs.submit("v1", jobs)
         assert [one.parents for one in await run.jobs()] == [(), ("DAG-x",), ("y",)]
-        assert (await client.get_job("DAG-x")).state == "PENDING"
-        assert (await client.get_job("DAG-y")).state == "PENDING"
+        assert (await client.jobs.get("DAG-x")).state == "PENDING"
+        assert (await client.jobs.get("DAG-y")).state == "PENDING"
         over_http = SimpleNamespace(state=cluster.machine.state)
         for name, meant in (("DAG-x", "DAG-x"), ("DAG-y", "y"), ("y", "y")):
             assert Api.job_named(over_http, {"run": run.id, "job": name}) == (run.id, meant)
         cluster.logs[run.id, "DAG-x"] = b"hello"
-        await client.set_priority(run, "DAG-x", 7)
-        await client.jobs.skip(run, "DAG-y")
-        assert (await client.get_job("y", run)).state == "SKIPPED"
+        await client.jobs.set(run, "DAG-x", priority=7)
+        await client.jobs.skip(run, "y")
+        assert (await client.jobs.get("y", run=run)).state == "SKIPPED"
         cluster.finish(run.id, "DAG-x")
         assert await client.jobs.logs("DAG-x") == "hello"
         file = tmp_path / "p.yaml"
@@ -319,7 +322,7 @@ async def test_a_job_may_be_called_as_titan_v1_printed_jobs(
         web = TitanJob("DAG-web", command="x", type="SERVICE")
         run = await client.runs.submit_job(web)
         assert [one.name for one in await client.services.list("DAG-web")] == ["DAG-web"]
-        assert await client.stop_service("DAG-web") == "STOPPED: DAG-web"
+        assert (await client.services.stop("DAG-web")).id == "DAG-web"
 
 
 async def test_an_uploaded_folder_is_run_by_its_name(make_cluster: Make, tmp_path: Path) -> None:

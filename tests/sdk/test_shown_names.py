@@ -57,9 +57,9 @@ def test_no_page_or_example_has_a_hidden_spelling():
     assert {name: words for name, words in found.items() if words} == {}
 
 
-@pytest.mark.parametrize("name", ["nouns/sync_verbs.py", "graph/task.py", "jobs/job.py"])
+@pytest.mark.parametrize("name", ["nouns/*.py", "graph/task.py", "jobs/job.py"])
 def test_no_docstring_of_the_reference_has_one(name):
-    text = (ROOT / "titan/sdk" / name).read_text()
+    text = "".join(path.read_text() for path in (ROOT / "titan/sdk").glob(name))
     assert hidden_in("\n".join(re.findall(r'"""(.*?)"""', text, re.DOTALL))) == set()
 
 

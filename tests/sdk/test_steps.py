@@ -204,7 +204,7 @@ async def test_the_function_step_is_awaited_for_async_work_and_is_a_call_outside
             with TitanClient(cluster.addresses) as plain:
                 task = TaskContext(identity_of(me), plain)
                 act_as(me, monkeypatch)
-                await current_order().load(client._cluster)  # This loop also runs the master.
+                await current_order().load(client._session)  # This loop also runs the master.
                 monkeypatch.setitem(step.__globals__, "current", lambda at=task: at)
                 assert await step("both", both) == ["A", "B"]
             me = lose(cluster, me) if is_first else me

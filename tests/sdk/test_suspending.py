@@ -6,23 +6,23 @@ import contextvars
 import pytest
 
 from titan.api.waits import CountReturns, LendSlot, SuspendAttempt, Wait
-from titan.sdk.session import ClientCore
+from titan.sdk.session import Session
 from titan.sdk.task.context import Identity, TaskFacts, shared_by
 from titan.sdk.task.waiting import Waiting
 
 
-class Unanswered(ClientCore):
+class Unanswered(Session):
     """Its writes are noted and stay on their way."""
 
     def __init__(self):
         super().__init__("127.0.0.1:1")
         self.written = asyncio.Queue()
 
-    async def _read(self, query, answer):
+    async def read(self, query, answer):
         assert isinstance(query, CountReturns)
         return 0
 
-    async def _write(self, command, **how):
+    async def write(self, command, **how):
         self.written.put_nowait(command)
         await asyncio.Event().wait()
 
@@ -41,7 +41,7 @@ async def test_a_task_stays_until_waiting_is_all_it_does(monkeypatch, own, of_a_
             await asyncio.Event().wait()
 
     async def wait_for(signal):
-        async with (await client._waits.begin(Wait(signal=signal))).lending():
+        async with (await client.waits.begin(Wait(signal=signal))).lending():
             await asyncio.Event().wait()
 
     monkeypatch.setenv("TITAN_ATTEMPT", "7")
@@ -56,7 +56,7 @@ async def test_a_task_stays_until_waiting_is_all_it_does(monkeypatch, own, of_a_
         for signal in of_a_thread
     ]
     first = await client.written.get()
-    await client.close()
+    await client.aclose()
     while waits := [task for task in waits if task.cancel()]:
         await asyncio.sleep(0)
     assert isinstance(first, expected)

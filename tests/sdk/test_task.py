@@ -78,7 +78,7 @@ async def test_progress_is_told_at_most_once_in_an_interval_and_the_newest_wins(
         for step in range(1001):
             await me.progress(step / 1000, f"step {step}")
         assert cluster.machine.state.index == before + 1, "every call entered the log"
-        while (view := await client.get_job("a", run)).progress != 1.0:
+        while (view := await client.jobs.get("a", run=run)).progress != 1.0:
             await asyncio.sleep(0.005)
         assert view.note == "step 1000"
         assert cluster.machine.state.index <= before + 3
@@ -304,7 +304,7 @@ def test_code_without_asyncio_does_the_same(addresses: tuple[str, FakeCluster]) 
         me = TaskContext(cluster.start_job(run.id, "a"), client)
         me.set_output("text")
         me.progress(0.5, "half")
-        assert client.get_job("a", run).progress == 0.5
+        assert client.jobs.get("a", run=run).progress == 0.5
         me.submit(TitanJob("child", command="true"))
         with me.commit() as c:
             count = c.store_incr("n")
@@ -331,14 +331,14 @@ def test_writes_in_a_task_carry_its_attempt_whoever_makes_them(
         monkeypatch.setenv("TITAN_ATTEMPT", str(me.attempt))
         with TitanClient(where) as client:
             client.store.set("k", "live")
-            outside.cancel(run)
+            outside.runs.cancel(run)
             for effect in (
                 lambda: client.store.set("k", "late"),
                 lambda: client.store.incr("n"),
                 lambda: client.runs.submit_job(TitanJob("late", command="true")),
                 lambda: client.locks.hold("l").acquire(),
                 lambda: client.runs.signal(run, "go"),
-                lambda: client.cancel(run),
+                lambda: client.runs.cancel(run),
             ):
                 with pytest.raises(Conflict, match="attempt_not_live"):
                     effect()

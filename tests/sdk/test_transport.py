@@ -94,7 +94,7 @@ async def test_one_master_is_enough_to_learn_all_and_to_survive_its_loss(
     cluster.leader = 2
     async with AsyncClient(cluster.masters[0].address) as client:
         assert await client.store.incr("k") == 1
-        assert set(client._transport.masters) == set(cluster.addresses.split(","))
+        assert set(client._session.transport.masters) == set(cluster.addresses.split(","))
         await cluster.masters[0].stop()
         await cluster.masters[2].stop()
         cluster.leader = 1
@@ -122,7 +122,7 @@ async def test_a_master_without_a_quorum_does_not_hold_up_a_new_client(
 
     monkeypatch.setattr(retry, "dial", greeted)
     async with AsyncClient(cluster.addresses) as client:
-        assert await client._transport.retry(_address) == cluster.masters[2].address
+        assert await client._session.transport.retry(_address) == cluster.masters[2].address
 
 
 async def test_the_leader_is_dialled_while_a_follower_is_slow_to_answer(
@@ -140,7 +140,7 @@ async def test_the_leader_is_dialled_while_a_follower_is_slow_to_answer(
 
     monkeypatch.setattr(retry, "dial", distant)
     async with AsyncClient(cluster.addresses, deadline=10) as client:
-        assert await client._transport.retry(_address) == cluster.masters[2].address
+        assert await client._session.transport.retry(_address) == cluster.masters[2].address
     assert dialled == cluster.addresses.split(",")
 
 
@@ -158,7 +158,7 @@ async def test_a_master_is_given_up_early_only_if_another_is_much_faster(
     monkeypatch.setattr(retry, "dial", distant)
     monkeypatch.setattr(dials, "PATIENCE_S", 0.1)
     async with AsyncClient(addresses) as client:
-        assert await client._transport.retry(_address) == addresses[chosen]
+        assert await client._session.transport.retry(_address) == addresses[chosen]
 
 
 async def test_a_command_dials_while_it_knocks_and_outlasts_silence(
@@ -194,7 +194,7 @@ async def test_an_upload_that_has_outlived_its_deadline_goes_on_after_a_break(
     cluster.draw_fault = cut_once  # type: ignore[method-assign]
     (tmp_path / "file").write_bytes(b"x")
     async with AsyncClient(cluster.addresses) as client:
-        await client._put_file(tmp_path / "file")
+        await client._session.blobs.put_file(tmp_path / "file")
     assert (len(spent_s), list(cluster.blobs.values())) == (2, [b"x"])
 
 

@@ -24,7 +24,7 @@ async def test_a_member_that_founded_an_empty_cluster_is_skipped(caplog):
     healthy = await master("real", lambda: [wiped, healthy])
     try:
         async with AsyncClient([wiped.address, healthy.address]) as client:
-            assert await client._transport.retry(cluster_of) == "real"
+            assert await client._session.transport.retry(cluster_of) == "real"
     finally:
         for one in (wiped, healthy):
             one.close()

@@ -64,7 +64,7 @@ async def test_a_namespace_shares_objects_and_only_their_calls_read_the_state(
             ("Notes/1", True),
         ]
         with pytest.raises(AccessDenied, match="state of an object"):
-            await ann._cluster.fetch(found[1][2])
+            await ann._session.fetch(found[1][2])
         with pytest.raises(AccessDenied):
             await ann.objects.close("Notes/1")
     async with secure_run_as.client("admin") as admin:

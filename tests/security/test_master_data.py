@@ -153,5 +153,5 @@ async def test_a_master_that_joins_beside_a_worker_ends_the_jobs_of_submitters(a
     apart.members[0].start()
     assert await outcome(apart, runs["ann"]) == "admins"
     async with apart.client("admin") as admin:
-        (job,) = await admin.list_jobs(runs["admin"])
+        (job,) = await admin.jobs.list(runs["admin"])
     assert (job.state.lower(), job.attempts) == ("running", 1)

@@ -248,7 +248,7 @@ async def download(secure: SecureCluster, user: str, digests: set[str], *, names
     async with secure.client(user, namespace=namespace) as client:
         for digest in digests:
             with contextlib.suppress(TitanError):
-                found.append(await client._fetched(digest))
+                found.append(await client._session.blobs.fetch(digest))
     return b"\0".join(found)
 
 

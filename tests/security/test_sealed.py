@@ -22,7 +22,7 @@ from titan.api.code import CodeView, GetCode
 from titan.api.jobs import GetJobSpec
 from titan.errors import AccessDenied
 from titan.limits import LEFT_ON_WORKER_JOBS_MAX as JOBS_MAX
-from titan.sdk import AsyncClient
+from titan.sdk import AsyncClient, AsyncRunHandle
 from titan.spec.model import JobSpec
 from titan.wire.messages import FetchLeftFiles
 
@@ -60,7 +60,7 @@ def project(tmp_path):
 async def seen(client, run):
     """What the job has found. Its output has the texts backwards, so that they are no markers."""
     await run.wait(timeout=60)
-    assert (await client.runs.get(run.id)).state == "COMPLETED", await client.list_jobs(run.id)
+    assert (await client.runs.get(run.id)).state == "COMPLETED", await client.jobs.list(run.id)
     found = await client.jobs.output("show", run=run.id)
     return found.pop("PG")[::-1], {name: [it[0][::-1], it[1]] for name, it in found.items()}
 
@@ -118,7 +118,7 @@ async def test_private_files_reach_only_the_job(secure_run_as, project, tmp_path
     edit = {"yaml": PIPELINE, "base": source["base"], "files": {"new.env": "B=marker-new"}}
     edited = await http(secure, "POST", "/runs", json=edit)
     async with secure.client("bob") as bob:
-        value, files = await seen(bob, bob._handle(edited["run"]))
+        value, files = await seen(bob, AsyncRunHandle(bob, edited["run"]))
     assert (value, files[".env"][0], files["new.env"][0]) == (
         "marker-pg",
         "A=marker-env",
@@ -131,19 +131,19 @@ async def test_sealed_content_belongs_to_its_namespace(secure_run_as, project):
     secure = secure_run_as
     async with secure.client("bob") as red, secure.client("bob", namespace="blue") as blue:
         run = await red.runs.submit_yaml(project / "p.yaml")
-        spec = await red._read(GetJobSpec(run=run.id, job="show"), JobSpec)
+        spec = await red._session.read(GetJobSpec(run=run.id, job="show"), JobSpec)
         text = (
             f"jobs: [{{id: a, command: 'true', env: {{PG: '{spec.env['PG']}'}}}}]\nproject: false"
         )
         stolen = await blue.runs.submit_yaml(write(project, {"q.yaml": text}) / "q.yaml")
         await stolen.wait(timeout=60)
-        assert [one.state for one in await blue.list_jobs(stolen.id)] == ["FAILED"]
+        assert [one.state for one in await blue.jobs.list(stolen.id)] == ["FAILED"]
 
 
 async def test_a_parameter_is_never_opened(shared, project):
     client = shared.client
     run = await client.runs.submit_yaml(project / "p.yaml")
-    sealed = (await client._read(GetJobSpec(run=run.id, job="show"), JobSpec)).env["PG"]
+    sealed = (await client._session.read(GetJobSpec(run=run.id, job="show"), JobSpec)).env["PG"]
     text = "parameters: {pg: ''}\njobs: [{id: show, file: show.py, env: {PG: '${{ params.pg }}'}}]"
     path = write(project, {"q.yaml": text}) / "q.yaml"
     run = await client.runs.submit_yaml(path, parameters={"pg": sealed})
@@ -156,7 +156,7 @@ async def test_identity_follows_the_content_through_rotation_and_failover(cluste
     async def submitted():
         run = await client.runs.submit_yaml(project / "p.yaml")
         _, files = await seen(client, run)
-        return files[".env"][0], (await client._read(GetCode(run=run.id), CodeView)).bundle
+        return files[".env"][0], (await client._session.read(GetCode(run=run.id), CodeView)).bundle
 
     await client.pipelines.set("saved", project / "p.yaml")
     first = await submitted()
@@ -185,7 +185,7 @@ async def test_a_service_is_deployed_again_only_for_a_changed_value(shared, proj
 
 SCRIPT = """
 import json
-from titan.sdk import current, task
+from titan.sdk import AsyncRunHandle, current, task
 
 KEY = "marker" + "-global"
 SETTINGS = {"key": KEY}
@@ -238,24 +238,26 @@ async def test_captured_variables_go_only_to_the_author_and_operators(secure_run
         secure.client("bob") as bob,
         secure.client("oli") as oli,
     ):
-        ids = [one.id for one in await ann.list_jobs(run)]
+        ids = [one.id for one in await ann.jobs.list(run)]
         jobs = [
             next(it for it in ids if name in it)
             for name in ("constant", "mutable", "large", "apart")
         ]
         queries = [GetJobSpec(run=run, job=job) for job in jobs]
-        shown = await asyncio.gather(*(bob._read(one, JobSpec) for one in queries))
-        everything = encode([shown, await bob._read(GetCode(run=run, with_jobs=True), CodeView)])
+        shown = await asyncio.gather(*(bob._session.read(one, JobSpec) for one in queries))
+        everything = encode(
+            [shown, await bob._session.read(GetCode(run=run, with_jobs=True), CodeView)]
+        )
         assert b"visible" in shown[0].call.args
         assert b"marker-" not in everything
         for client, query in product((ann, oli), queries):
-            call = (await client._read(query, JobSpec)).call
-            blobs = {one.digest: await client._load(one.digest) for one in call.blobs}
+            call = (await client._session.read(query, JobSpec)).call
+            blobs = {one.digest: await client._session.blobs.load(one.digest) for one in call.blobs}
             assert b"marker-global" in b"".join([call.args, *blobs.values()])
             for digest in blobs:
                 assert digest.encode() not in everything
                 with pytest.raises(AccessDenied):
-                    await bob._bytes(digest, offset=40)
+                    await bob._session.blobs.read(digest, offset=40)
 
     assert not (await http(secure, "GET", f"/runs/{run}/jobs/{jobs[1]}/spec"))["call"].get("args")
     for user, job in product(("ann", "bob"), jobs[::2]):
@@ -269,7 +271,7 @@ async def test_captured_variables_go_only_to_the_author_and_operators(secure_run
 HOME = """
 import json, os
 import helper
-from titan.sdk import task
+from titan.sdk import AsyncRunHandle, task
 
 @task
 def listing():
@@ -310,7 +312,7 @@ async def test_a_rerun_with_new_code_finds_the_new_env_file(secure_run_as, proje
         (run,) = await ann.runs.list(limit=1)
         code, _, err = await secure.titan("ann", "rerun", run.id, "--code", ".", cwd=project)
         assert code == 0, err
-        await ann._handle(run.id).wait(timeout=60)
+        await ann.runs.wait(run.id, timeout=60)
         assert (await ann.runs.get(run.id)).state == "COMPLETED"
 
 
@@ -319,7 +321,7 @@ async def test_a_restored_cluster_has_the_key_to_its_sealed_files(tmp_path, proj
     async with one_master(tmp_path / "old") as master, AsyncClient(master.config.listen) as client:
         await client.pipelines.set("saved", project / "p.yaml")
         await client.cluster.recovery_key.create(key)
-        before = await client._seal([b"A=1"])
+        before = await client._session.blobs.seal([b"A=1"])
         assert (
             await command("cluster", "backups", "create", "--to", place, at=master.config.listen)
             == 0
@@ -329,7 +331,7 @@ async def test_a_restored_cluster_has_the_key_to_its_sealed_files(tmp_path, proj
     assert await command(*restore) == 69
     assert await command(*restore, "--recovery-key", key) == 0
     async with one_master(tmp_path / "new", listen=address), AsyncClient(address) as client:
-        assert await client._seal([b"A=1"]) == before
+        assert await client._session.blobs.seal([b"A=1"]) == before
 
 
 async def test_every_later_attempt_and_a_schedule_get_the_sealed_files(shared, project, tmp_path):
@@ -368,7 +370,7 @@ async def test_every_later_attempt_and_a_schedule_get_the_sealed_files(shared, p
 
 
 WRITES = """
-from titan.sdk import task
+from titan.sdk import AsyncRunHandle, task
 
 @task(detach=True)
 def detached():
@@ -422,10 +424,10 @@ async def test_a_job_keeps_files_with_sealed_content_for_its_author(secure_run_a
     run = re.search(r"titan artifacts get (r-\w+)", err)[1]
     await check_downloads(secure_run_as, run, tmp_path)
     async with secure_run_as.client("bob") as bob:
-        (job,) = await bob.list_jobs(run)
+        (job,) = await bob.jobs.list(run)
         asked = FetchLeftFiles(run=run, job=job.id, attempt=job.history[-1].attempt, is_owner=True)
         with pytest.raises(AccessDenied):
-            await anext(bob._left_pieces(asked))
+            await anext(bob._session.artifacts._left_pieces(asked))
 
 
 FUTURES = """

@@ -89,7 +89,7 @@ def stored_markers(cluster):
 
 async def shown_of(client, run):
     """What a viewer can read about the run's only job."""
-    jobs = await client.list_jobs(run.id)
+    jobs = await client.jobs.list(run.id)
     steps = await client.jobs.steps(run.id, "a")
     log = await client.jobs.logs("a", run=run.id)
     return encode([jobs, steps, log]).decode(errors="replace")

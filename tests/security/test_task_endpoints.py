@@ -84,7 +84,7 @@ class Caller:
 
     async def use_token(self, task: str) -> None:
         async with self.secure.client("admin", namespace="default") as admin:
-            token = await admin.create_access_token("ann", may=[f"call:{task}"])
+            token = await admin.tokens.create("ann", may=[f"call:{task}"])
         self.http.headers["Authorization"] = f"Bearer {token}"
 
     async def ask(self, path: str, body: Any = None, **how: Any) -> tuple[int, Any]:
@@ -274,7 +274,7 @@ async def test_only_those_who_can_view_the_run_get_the_text_of_its_error(caller:
         assert f"call {run} is FAILED: KeyError" in text
         assert "marker" not in text
     async with caller.secure.client("admin", namespace="default") as admin:
-        token = await admin.create_access_token("ann")
+        token = await admin.tokens.create("ann")
     caller.http.headers["Authorization"] = f"Bearer {token}"
     assert "marker" in str((await caller.ask(path))[1])
 

@@ -101,12 +101,12 @@ class Accounts:
         run, world = new_run_id(), self._world
         bundle = self._rng.choice([Digest("")] * 2 + world.workload.bundles[:1])
         try:
-            await client._write(
+            await client._session.write(
                 SubmitRun(run=run, name="accounts", jobs=graph.specs(), bundle=bundle)
             )
             if cancels:
                 await asyncio.sleep(self._rng.random() * 0.3)
-                await client._write(CancelRun(run=run))
+                await client._session.write(CancelRun(run=run))
             for number, node in calls.items():
                 op = self._history.ops[number]
                 try:

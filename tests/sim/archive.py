@@ -73,7 +73,7 @@ class Archive:
             (declare(id=one, argv=(b"/bin/true",), retries=0) for one in _JOBS),
         )
         self.runs.append(run)
-        await client._write(SubmitRun(run=run, name=_NAME, jobs=tuple(jobs)))
+        await client._session.write(SubmitRun(run=run, name=_NAME, jobs=tuple(jobs)))
         self._acked.append(run)
 
     async def _note(self, client: AsyncClient, run: RunId) -> None:
@@ -90,8 +90,8 @@ class Archive:
         if not view.over:
             return
         self._compare(run, "run", _constant(view))
-        self._compare(run, "jobs", await client.list_jobs(run))
-        results = await client._read(GetResults(run=run, jobs=_JOBS), list[ResultView])
+        self._compare(run, "jobs", await client.jobs.list(run))
+        results = await client._session.read(GetResults(run=run, jobs=_JOBS), list[ResultView])
         self._compare(run, "results", results)
         if results[0].has_log and not view.files_expired:
             self._compare(run, "log", await client.jobs.log_bytes(run, _JOBS[0]))
@@ -107,7 +107,7 @@ class Archive:
         expected, listed = list(self._acked), []
         while True:
             query = ListRuns(name=_NAME, limit=3, before=listed[-1].id if listed else "")
-            done = await client._transport.call(Read(query=msgspec.msgpack.encode(query)))
+            done = await client._session.transport.call(Read(query=msgspec.msgpack.encode(query)))
             if done.incomplete:
                 return done.incomplete
             if not (page := msgspec.msgpack.decode(done.value, type=list[RunView])):
@@ -116,7 +116,7 @@ class Archive:
         for one in listed:
             if one.over:
                 self._compare(one.id, "run", _constant(one))
-        found = await client._read(SearchRuns(name=_NAME), RunsFound)
+        found = await client._session.read(SearchRuns(name=_NAME), RunsFound)
         for rows in (listed,) if found.incomplete else (listed, found.items):
             ids = [one.id for one in rows]
             if len(set(ids)) < len(ids) or not set(expected) <= set(ids):

@@ -49,7 +49,7 @@ class Dependencies:
                 return
             self._disturbed.add(run := self._rng.choice(list(self._inputs)))
             repair = RepairRun(run=run, action="rerun")
-            await client._write(self._rng.choice((repair, repair, CancelRun(run=run))))
+            await client._session.write(self._rng.choice((repair, repair, CancelRun(run=run))))
 
     async def _submit(self, client: AsyncClient) -> None:
         rng, run = self._rng, new_run_id()
@@ -65,7 +65,7 @@ class Dependencies:
             delay_ms=rng.choice((0, 300)),
             retries=0,
         )
-        await client._write(
+        await client._session.write(
             SubmitRun(run=run, name="chain", jobs=(call, *copies), is_detached=True)
         )
         self._inputs[run] = inputs

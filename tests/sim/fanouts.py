@@ -38,10 +38,10 @@ class FanOuts:
         draw = self._rng.random()
         try:
             if draw < 0.03 and len(self.runs) < _RUNS_MAX:
-                await client._write(self._submission())
+                await client._session.write(self._submission())
             elif draw > 0.99 and self.runs:
                 run = self._rng.choice(list(self.runs))
-                await client._write(MutateRun(run=run, edits=(RerunFailed(),)))
+                await client._session.write(MutateRun(run=run, edits=(RerunFailed(),)))
         except TitanError as error:
             self._world.expect(error, NotFound, "nothing_failed")  # its submission may be under way
             self._world.note(f"{name} may not have submitted or repaired a fan-out: {error}")

@@ -64,7 +64,7 @@ class Happenings:
             self._world.note(f"{name} does not know what became of an event: {error}")
 
     async def _set(self, client: AsyncClient) -> None:
-        await client.set_secret("HOOK", "of the sender")
+        await client.secrets.set("HOOK", "of the sender")
         idle = declare(id=JobId("a"), argv=(b"/bin/true",), when="False")
         save = SavePipeline(name=PIPELINE, jobs=(idle,), inputs={"n": Input("any")})
         taken = {"n": "${{ event.value }}"}
@@ -79,16 +79,16 @@ class Happenings:
             *(SavePipeline(name=name, jobs=(idle,)) for name in (*_UPSTREAM, _JOINED)),
             SetTriggers(pipeline=_JOINED, triggers={"dates": needs}),
         )
-        await client._write(ApplyPipelineChanges(steps=steps))
+        await client._session.write(ApplyPipelineChanges(steps=steps))
         self._is_set = True
 
     async def _run_upstream(self, client: AsyncClient) -> None:
         """For a date that may have run before, as a new run or as a repeat."""
         date = self._rng.choice(_DATES)
         for name in self._rng.sample(_UPSTREAM, 2):
-            run = await client._write(SubmitSaved(run=new_run_id(), name=name, date=date))
+            run = await client._session.write(SubmitSaved(run=new_run_id(), name=name, date=date))
             if self._rng.random() < 0.3:
-                await client._write(SubmitSaved(run=new_run_id(), name=name, rerun_of=run))
+                await client._session.write(SubmitSaved(run=new_run_id(), name=name, rerun_of=run))
 
     async def _tell(self, client: AsyncClient) -> None:
         """As a master does that has got a web hook, judged by the state that it has."""
@@ -102,7 +102,7 @@ class Happenings:
         ident = f"event {self._rng.randrange(_EVENTS)}"
         told = TakeEvent(name=trigger.name, revision=trigger.revision, id=ident, outcome="started")
         try:
-            outcome, run, _, again = await client._write(told)
+            outcome, run, _, again = await client._session.write(told)
         except Conflict as error:
             if error.reason != "stale_trigger":
                 raise

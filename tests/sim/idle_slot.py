@@ -34,7 +34,7 @@ def idle_round_trips(folder: Path) -> dict[str, float]:
     worker.start()
 
     async def run_twice(client: AsyncClient) -> None:
-        while await client._transport.cluster_version() < VERSION:
+        while await client._session.transport.cluster_version() < VERSION:
             await asyncio.sleep(0.1)  # an older run does not record how long its jobs ran
         for _ in range(2):
             jobs = [TitanJob(f"j{n}", command=["sleep", "0.2"]) for n in range(JOBS)]

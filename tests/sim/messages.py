@@ -62,7 +62,7 @@ class Messages:
     async def tend(self, name: str, client: AsyncClient) -> None:
         """Set it."""
         try:
-            await client.set_channel(CHANNEL, "sim://people", on={"failed": 0})
+            await client.channels.set(CHANNEL, "sim://people", on={"failed": 0})
         except TitanError as error:
             self._world.expect(error)
             self._world.note(f"{name} does not know about the channel: {error}")

@@ -82,7 +82,7 @@ class OpenRuns:
 
     async def _send(self, host: str) -> None:
         rng = self._rng
-        cluster = self._world.client()._cluster
+        cluster = self._world.client()._session
         sending = sender.Sender(
             cluster,
             "open",
@@ -139,7 +139,7 @@ class OpenRuns:
             with self._world.expecting("attempt_not_live"):
                 while (item := await items.get()) is not None:
                     batch = ItemBatch(msgspec.msgpack.encode([item]))
-                    await client._write(EmitItems(batch=batch), attempt=attempt)
+                    await client._session.write(EmitItems(batch=batch), attempt=attempt)
                     self._world.happened("item emitted")
 
     async def _read(self, future: CallFuture[Any]) -> None:

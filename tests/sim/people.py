@@ -45,7 +45,7 @@ class People:
             return
         try:
             await self._come_and_go(client)
-            await client._write(SetRecoveryKey(public_key=self._recovery_key))
+            await client._session.write(SetRecoveryKey(public_key=self._recovery_key))
             self._has_recovery_key = True
         except TitanError as error:
             self._world.expect(error)
@@ -57,11 +57,15 @@ class People:
         for one in (_SUCCESSOR, user):
             await client.users.set(one, role="submitter")
         digest = self._rng.randbytes(32)
-        await client._write(AddAccessToken(id=user, owner=user, digest=digest, valid_ms=DAY_MS))
+        await client._session.write(
+            AddAccessToken(id=user, owner=user, digest=digest, valid_ms=DAY_MS)
+        )
         job = declare(id=JobId("a"), argv=(b"/bin/true",))
-        await client._write(SavePipeline(name=_PIPELINE, jobs=(job,)))
-        await client._write(SetSchedule(name=user, pipeline=_PIPELINE, spec=_YEARLY, owner=user))
-        await client.remove_user(user, to=_SUCCESSOR)
+        await client._session.write(SavePipeline(name=_PIPELINE, jobs=(job,)))
+        await client._session.write(
+            SetSchedule(name=user, pipeline=_PIPELINE, spec=_YEARLY, owner=user)
+        )
+        await client.users.delete(user, new_owner=_SUCCESSOR)
         self._removed.append(user)
         self._world.happened("user removed")
 

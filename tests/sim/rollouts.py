@@ -74,7 +74,7 @@ class Rollouts:
             return
         self._orders += 1
         try:
-            await client._write(await self._order(client))
+            await client._session.write(await self._order(client))
         except TitanError as error:
             self._world.expect(error, NotFound, "rollout_in_progress", "job_unconfirmed")
             self._world.note(f"{name} has not changed the services, or does not know: {error}")
@@ -143,15 +143,15 @@ class Rollouts:
             self._wrong = f"I16 the services of one file are at different versions: {found}"
         for one in found:
             await self._check_verdicts(client, one)
-            await client.stop_service(one.name)
+            await client.services.stop(one.name)
 
     async def _check_verdicts(self, client: AsyncClient, status: ServiceStatus) -> None:
         """What runs is the newest version whose deploy has succeeded."""
         if status.rollout:
             return
-        for one in await client.service_history(status.name):
+        for one in await client.services.history(status.name):
             with contextlib.suppress(NotFound):  # its run has just expired
-                view = await client._read(GetDeploy(run=one.run), DeployView)
+                view = await client._session.read(GetDeploy(run=one.run), DeployView)
                 if one.revision >= status.revision and (view.status == "succeeded") != (
                     one.run == status.run
                 ):

@@ -42,7 +42,7 @@ class Secrecy:
                 await client.secrets.rotate()
             else:
                 self._values.append(f"{_MARK} {len(self._values)}")
-                await client.set_secret(NAME, self._values[-1])
+                await client.secrets.set(NAME, self._values[-1])
         except TitanError as error:
             self._world.expect(error)
             self._world.note(f"{name} does not know about the secret: {error}")

@@ -40,10 +40,10 @@ class Sharing:
         """Now and then: another quota."""
         if self._rng.random() < 0.01:
             with self._world.expecting():
-                await client.set_team(
-                    DEFAULT_NAMESPACE, quota={"slots": self._rng.choice((3, 4, 99))}
+                await client.namespaces.set(
+                    DEFAULT_NAMESPACE, quotas={"slots": self._rng.choice((3, 4, 99))}
                 )
-                await client.set_storage_budget(memory=self._rng.choice(("32MB", "default")))
+                await client.cluster.storage.set(memory=self._rng.choice(("32MB", "default")))
 
     def for_run(self) -> dict[str, Any]:
         """Fields of a new run: people take turns."""

@@ -56,7 +56,7 @@ class Sleepers:
                 replicas=ReplicasSpec(min=0, max=1, idle_ms=100),
                 health=HealthSpec(interval_ms=100, min_healthy_ms=0),
             )
-            await client._write(
+            await client._session.write(
                 DeployServices(
                     run=new_run_id(), name=NAME, jobs=(service,), wait_ms=8000, action="deploy"
                 )
@@ -78,7 +78,7 @@ class Sleepers:
                 f"I28 a client waited at {self.waited_s:.2f} s, and the service is {found}"
             )
         with contextlib.suppress(NotFound):
-            await client.stop_service(NAME)
+            await client.services.stop(NAME)
 
 
 @dataclass

@@ -97,7 +97,7 @@ class Storage:
 
     async def _download(self, client: AsyncClient, digest: Digest) -> None:
         try:
-            content = await client._bytes(digest)
+            content = await client._session.blobs.read(digest)
         except NotFound as error:
             if self._world.committed_ms() < self._world.uploads[digest] + limits.BLOB_LEASE_MS:
                 self._world.violate(f"I21 blob {digest[:8]} cannot be read: {error}")

@@ -53,15 +53,15 @@ class Tenants:
     async def _work(self, client: AsyncClient, namespace: str) -> None:
         if namespace not in self._settled:
             await client.store.set(_KEY, namespace)
-            await client.set_secret(secrecy.NAME, namespace)
+            await client.secrets.set(secrecy.NAME, namespace)
             uses = {secrecy.NAME: f"${{{{ secrets.{secrecy.NAME} }}}}"}
             job = declare(id=JobId(namespace), argv=(b"/bin/true",), secrets=uses, retries=0)
-            await client._write(SavePipeline(name=happenings.PIPELINE, jobs=(job,)))
+            await client._session.write(SavePipeline(name=happenings.PIPELINE, jobs=(job,)))
             self._settled[namespace] = None
         if len(self.runs) < _RUNS_MAX:
             run = new_run_id()
             self.runs[run] = namespace
-            await client._write(SubmitSaved(run=run, name=happenings.PIPELINE))
+            await client._session.write(SubmitSaved(run=run, name=happenings.PIPELINE))
         seen = [await client.store.get(_KEY)]
         seen += [self.runs.get(RunId(one.id)) for one in await client.runs.list()]
         if any(one != namespace for one in seen):

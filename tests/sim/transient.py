@@ -46,7 +46,7 @@ class TransientRuns:
         self.runs[run] = self._rng.choice(("", "", "a", "abd"))
         jobs = tuple(self._job(job) for job in _PARENTS)
         try:
-            await client._write(SubmitRun(run=run, name="transient", jobs=jobs))
+            await client._session.write(SubmitRun(run=run, name="transient", jobs=jobs))
         except TitanError as error:
             self._world.expect(error)
             self._world.note(f"{name} does not know whether {run} was submitted: {error}")

@@ -63,7 +63,7 @@ class Volumes:
         # The folder that was drawn for deletion may be the volume's current one.
         refusals = (NotFound, UserError) if isinstance(order, DeleteFolder) else (NotFound,)
         try:
-            await client._write(order)
+            await client._session.write(order)
         except TitanError as error:
             self._world.expect(
                 error, *refusals, "volume_unavailable", "volume_in_use", "writer_may_be_running"
@@ -133,10 +133,10 @@ class Volumes:
             if any(one.state == "missing" for one in await client.volumes.list()):
                 self._world.happened("volume missing")
                 for run in waiting:
-                    await client._handle(run).cancel()
+                    await client.runs.cancel(run)
             elif folder := self._hidden_by_a_double(state):
                 self._deleted.add(folder)
-                await client._write(DeleteFolder(name=_NAME, folder=folder))
+                await client._session.write(DeleteFolder(name=_NAME, folder=folder))
 
     def _hidden_by_a_double(self, state: State) -> str:
         """A worker's double lacks its replaced folders, so they are unknown when the worker returns."""

@@ -297,8 +297,8 @@ class Workload:
         for again in range(2 if self.rng.random() < 0.2 else 1):
             try:
                 if graph is not None:
-                    await client._store_blobs(graph.blobs())
-                await client._write(command)
+                    await client._session.blobs.put_all(graph.blobs())
+                await client._session.write(command)
             except Conflict as error:
                 if error.reason != "run_exists":
                     self.world.violate(f"I2 {run} was refused: {error.reason} {error}")
@@ -357,19 +357,19 @@ class Workload:
         try:
             match what:
                 case "look":
-                    await client._read(GetRun(run=run), RunView)
+                    await client._session.read(GetRun(run=run), RunView)
                     await self._note(submission, client)
                 case "wait":
                     await AsyncRunHandle(client, run).wait(rng.choice((0.5, 3.0)))
                 case "cancel":
-                    await client._write(CancelRun(run=run))
+                    await client._session.write(CancelRun(run=run))
                 case "cancel job":
-                    await client._write(CancelJob(run=run, job=self._some_job(submission)))
+                    await client._session.write(CancelJob(run=run, job=self._some_job(submission)))
                 case "retry" if rng.random() < 0.4:
                     await self._repair(submission, client)
                 case "retry":
                     submission.is_disturbed = True
-                    await client._write(RetryJob(run=run, job=self._some_job(submission)))
+                    await client._session.write(RetryJob(run=run, job=self._some_job(submission)))
                 case "logs":
                     await client.jobs.logs(run, self._some_job(submission))
                 case "add":
@@ -404,7 +404,7 @@ class Workload:
         """A note that was acknowledged is there once, however often it had to be sent."""
         submission.notes += 1
         text = f"look {submission.notes}"
-        number = await client._write(AddNote(run=submission.run, text=text))
+        number = await client._session.write(AddNote(run=submission.run, text=text))
         found = [one.number for one in await client.notes.list(submission.run) if one.text == text]
         if found != [number]:
             self.world.violate(f"I2 note {number} on {submission.run} is there as {found}")
@@ -418,7 +418,7 @@ class Workload:
             prefix, count=self.rng.choice((1, 2)), parents=tuple(submission.jobs)
         )
         submission.offered.update({job.id: job for job in jobs})
-        await client._write(AddJobs(run=submission.run, jobs=jobs))
+        await client._session.write(AddJobs(run=submission.run, jobs=jobs))
         submission.added.update({job.id: job for job in jobs})
 
     async def _upload_project(self, client: AsyncClient) -> None:
@@ -446,7 +446,7 @@ class Workload:
         files = {"data": own, "shared": b"shared" * 50_000}
         entries = [Entry(name=name, source=data, size=len(data)) for name, data in files.items()]
         with bundle_entries(entries, split=True) as bundle:
-            await client._put_bundle(bundle)
+            await client._session.blobs.put_bundle(bundle)
         self.split_bundles[bundle.digest] = None
         return bundle.digest
 
@@ -458,7 +458,7 @@ class Workload:
         path.write_bytes(name.encode() * times)
         began_ms = self.world.committed_ms()
         try:
-            digest = await client.upload_file(path)
+            digest = await client.artifacts.upload(path)
         except TitanError as error:
             self.world.expect(error)
             self._ended(f"upload unknown: {error}", ok=False)

@@ -33,6 +33,7 @@ from tests.sim.tasks import Tasks
 from tests.sim.trace import Trace
 from tests.sim.witness import Witness
 from tests.sim.workload import Workload
+from titan.api.workers import SetWorkerMode
 from titan.errors import Conflict, NotFound, TitanError, Unavailable, UnknownOutcome
 from titan.fsm.state.model import Attempt, State
 from titan.master.dispatch.orders import run_message
@@ -322,7 +323,10 @@ class World:
             ident = path.read_text().strip()
             self.drains += mode == "draining"
             expected = () if ident in self.witness.joined else (NotFound,)
-            self.as_admin(lambda client: client.set_worker_mode(ident, mode), *expected)
+            self.as_admin(
+                lambda client: client._session.write(SetWorkerMode(worker=ident, mode=mode)),
+                *expected,
+            )
 
     def start(self) -> None:
         """Boot everything and plan the faults."""

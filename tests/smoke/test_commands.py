@@ -42,7 +42,7 @@ async def test_what_is_kept_is_shown_and_changed_for_the_whole_cluster(single: C
     assert changed == before | {"runs_max": 500, "keep_ms": 3_600_000} | deleting
     assert changed.pop("pipelines") == changed.pop("namespaces") == []
     assert changed.pop("archived_runs") == 0
-    assert await single.client.get_retention() == Retention(**changed)
+    assert await single.client.cluster.retention.get() == Retention(**changed)
     refused = await call(single, "cluster", "retention", "set", "--files-for", "1", code=2)
     assert "--files-for" in refused
     assert await as_json(single, "cluster", "retention", "set", "--reset") == before

@@ -347,7 +347,7 @@ async def a_pause(cluster: Cluster, _: Path, wait: str) -> AsyncIterator[None]:
     jobs = [TitanJob("a", command=wait), TitanJob("b", command="true", depends_on=["a"])]
     run = await client.runs.submit("etl", jobs)
     await cluster.wait_until(
-        lambda: client.get_job("a", run), lambda job: job.state == "RUNNING", timeout_s=20
+        lambda: client.jobs.get("a", run=run), lambda job: job.state == "RUNNING", timeout_s=20
     )
     said = await call(cluster, "pause", run.id, "--reason", "the disk is moved")
     assert f"titan resume {run.id}" in said
@@ -356,7 +356,7 @@ async def a_pause(cluster: Cluster, _: Path, wait: str) -> AsyncIterator[None]:
     why = await client.jobs.why(run, "b")
     assert why.code == "paused"
     assert "the disk is moved" in why.text
-    assert (await client.get_job("b", run)).attempts == 0
+    assert (await client.jobs.get("b", run=run)).attempts == 0
     assert "has paused" in await call(cluster, "status", run.id)
     assert [one["run"] for one in await as_json(cluster, "pause")] == [run.id]
     assert await call(cluster, "resume", run.id) == f"run {run.id} is resumed\n"
@@ -382,7 +382,7 @@ async def limits(cluster: Cluster, folder: Path) -> AsyncIterator[None]:
             waits = TitanJob("a", command=wait)
             runs = [await ml.runs.submit("sync", [waits], concurrency=key) for key in "xxy"]
             await cluster.wait_until(
-                lambda: ml.get_job("a", runs[0]), lambda job: job.live, timeout_s=20
+                lambda: ml.jobs.get("a", run=runs[0]), lambda job: job.live, timeout_s=20
             )
             yield
             outside = await cluster.client.runs.submit("ask", [asks], concurrency="x")

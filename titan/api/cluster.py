@@ -5,6 +5,8 @@ Handlers: `titan/fsm/cluster/epochs.py`.
 
 from __future__ import annotations
 
+__lazy_modules__ = ["titan.api.shown"]
+
 from typing import ClassVar
 
 import msgspec

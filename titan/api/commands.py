@@ -58,12 +58,12 @@ from titan.api import (
 from titan.api.base import ClientCommand, Command
 from titan.errors import Unavailable
 from titan.ids import AttemptId
+from titan.spec.versions import VERSION as VERSION  # noqa: PLC0414
 from titan.spec.versions import Since2, Since3, Since4, Since5, Since6, newest_part
 from titan.wire.floor import FLOOR
 from titan.wire.tagged import kinds_in
 
 ENTRY_FORMAT: Final = 1
-VERSION: Final = 13  # that this build reads; see `titan/spec/versions.py`
 
 KINDS: Final = kinds_in(
     (

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+__lazy_modules__ = ["titan.api.commands", "titan.api.shown"]
+
 from collections.abc import Iterable
 from typing import Final
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+__lazy_modules__ = ["json", "titan.spec.shown_values"]
+
 import json
 import re
 from collections.abc import Mapping

@@ -2,25 +2,29 @@
 
 from __future__ import annotations
 
+__lazy_modules__ = [
+    "asyncio",
+    "titan.sdk.async_client",
+    "titan.sdk.transport.retry",
+    "titan.wire.messages",
+]
+
 import asyncio
 import os
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import Final, TypeVar
 
 import click
 
 from titan.config import split_address
 from titan.errors import TitanError, Unavailable
 from titan.sdk import caller
+from titan.sdk.async_client import AsyncClient
 from titan.sdk.transport.discovery import first_masters, selected_masters
-
-if TYPE_CHECKING:
-    from titan.sdk import AsyncClient
-    from titan.sdk.reading import ReadingClient
-    from titan.sdk.transport.retry import Transport
+from titan.sdk.transport.retry import Transport
+from titan.wire.messages import GetInstaller, InstallerAt
 
 T = TypeVar("T")
-Client = TypeVar("Client", bound="ReadingClient")
 Masters = tuple[str, ...] | None  # as --masters gives them; None: the default
 
 MASTERS_KEY: Final = "titan.masters"  # in `click.Context.meta`
@@ -34,39 +38,39 @@ def given_masters() -> Masters:
     return ctx.meta.get(MASTERS_KEY) if ctx else None
 
 
-def run(work: Callable[[AsyncClient], Awaitable[T]], *, masters: Masters = None) -> T:
+def run(
+    work: Callable[[AsyncClient], Awaitable[T]],
+    *,
+    masters: Masters = None,
+    deadline_s: float = DEADLINE_S,
+) -> T:
     """Do `work(client)` and close the client. Raises `Unavailable` at once when nobody listens."""
-    return asyncio.run(with_client(work, masters=masters))
+    return asyncio.run(with_client(work, masters=masters, deadline_s=deadline_s))
 
 
-async def with_client(work: Callable[[AsyncClient], Awaitable[T]], *, masters: Masters = None) -> T:
+async def with_client(
+    work: Callable[[AsyncClient], Awaitable[T]],
+    *,
+    masters: Masters = None,
+    deadline_s: float = DEADLINE_S,
+) -> T:
     """`run`, for code that is in an event loop already."""
-    from titan.sdk.async_client import AsyncClient
-
-    return await _served(AsyncClient, masters, work, deadline_s=DEADLINE_S)
-
-
-def look(work: Callable[[ReadingClient], Awaitable[T]], *, deadline_s: float = DEADLINE_S) -> T:
-    """`run` for what only looks at runs, jobs and workers: half as much is loaded."""
-    from titan.sdk.reading import ReadingClient
-
-    return asyncio.run(_served(ReadingClient, None, work, deadline_s=deadline_s))
+    addresses = first_masters(masters or given_masters())
+    async with AsyncClient(addresses, deadline=deadline_s, who=caller.who("cli")) as client:
+        await _reach(client._session.transport)
+        return await work(client)
 
 
 async def installer_url(client: AsyncClient) -> str:
     """For an install line; "" if the cluster offers none."""
-    from titan.wire.messages import GetInstaller, InstallerAt
-
     try:
-        return (await client._ask(GetInstaller(), InstallerAt)).url
+        return (await client._session.ask(GetInstaller(), InstallerAt)).url
     except TitanError:  # the token is of use without it
         return ""
 
 
 async def transport(masters: Masters = None) -> Transport:
     """For messages that no client has a method for. Raises `Unavailable` at once when nobody listens."""
-    from titan.sdk.transport.retry import Transport
-
     addresses = first_masters(masters or given_masters())
     made = Transport(addresses, client_id="cluster", deadline_s=DEADLINE_S)
     try:
@@ -90,23 +94,7 @@ async def _reach(transport: Transport) -> None:
         raise Unavailable(f"cannot reach a master at {', '.join(addresses)}", hint=hint)
 
 
-async def _served(
-    kind: type[Client],
-    masters: Masters,
-    work: Callable[[Client], Awaitable[T]],
-    *,
-    deadline_s: float,
-) -> T:
-    addresses = first_masters(masters or given_masters())
-    client = kind(addresses, deadline=deadline_s, who=caller.who("cli"))
-    try:
-        await _reach(client._transport)
-        return await work(client)
-    finally:
-        await client.close()
-
-
-async def worker_names(client: ReadingClient) -> dict[str, str]:
+async def worker_names(client: AsyncClient) -> dict[str, str]:
     """Workers' names by id, of those whose name tells them apart."""
     workers = await client.workers.list()
     names = [worker.name for worker in workers]
@@ -142,12 +130,10 @@ async def _knock(address: str, if_silent: bool) -> bool:
 
 async def is_ready(addresses: tuple[str, ...], *, workers: int) -> bool:
     """Whether a leader serves and at least `workers` workers are online; never waits long."""
-    from titan.sdk.reading import ReadingClient
-
-    client = ReadingClient(addresses, deadline=KNOCK_TIMEOUT_S)
+    client = AsyncClient(addresses, deadline=KNOCK_TIMEOUT_S)
     try:
         online = [one for one in await client.workers.list() if one.state == "online"]
-        await client._transport.cluster_version()  # until then, features would be refused
+        await client._session.transport.cluster_version()  # until then, features would be refused
     except Unavailable:
         return False
     else:

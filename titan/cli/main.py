@@ -6,6 +6,8 @@ A user's mistake never shows a traceback; `TITAN_DEBUG=1` shows it for everythin
 
 from __future__ import annotations
 
+__lazy_modules__ = ["titan.spec.problems"]
+
 import contextlib
 import gc
 import importlib

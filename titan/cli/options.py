@@ -2,6 +2,16 @@
 
 from __future__ import annotations
 
+__lazy_modules__ = [
+    "titan.cli.log_output",
+    "titan.cli.paths",
+    "titan.spec.byte_sizes",
+    "titan.spec.foreign_words",
+    "titan.spec.labels",
+    "titan.spec.messages",
+    "titan.spec.values",
+]
+
 import functools
 import os
 from collections.abc import Callable, Mapping

@@ -6,6 +6,8 @@ text and decide on colours. Strings are text, never markup.
 
 from __future__ import annotations
 
+__lazy_modules__ = ["shutil"]
+
 import os
 import shutil
 import sys

@@ -6,6 +6,8 @@ is up to the resolver, `titan/sdk/names.py`.
 
 from __future__ import annotations
 
+__lazy_modules__ = ["click.shell_completion", "titan.common.concurrently"]
+
 import asyncio
 import contextlib
 import functools
@@ -26,10 +28,10 @@ from titan.sdk.transport import omissions
 if TYPE_CHECKING:
     from titan.api.jobs import JobView
     from titan.api.runs import RunView
-    from titan.sdk.reading import ReadingClient
+    from titan.sdk import AsyncClient
 
 T = TypeVar("T")
-Client = TypeVar("Client", bound="ReadingClient")
+Client = TypeVar("Client", bound="AsyncClient")
 Command = Callable[..., Any]
 
 RUNS_SEARCHED: Final = 20  # newest ones, for a name that is like the one typed
@@ -85,7 +87,7 @@ def target_named(
     run, job = _resolved(target, pick=pick, may_be_run=may_be_run)
     if run or not job or pick is Pick.NEWEST or is_gate:
         return Target(run, job)
-    return Target(ask.look(lambda client: run_to_change(client, job, pick=pick)), job)
+    return Target(ask.run(lambda client: run_to_change(client._session, job, pick=pick)), job)
 
 
 def as_typed(words: Sequence[str], *, in_run: str, may_be_run: bool) -> tuple[Target, bool]:
@@ -99,7 +101,7 @@ def as_typed(words: Sequence[str], *, in_run: str, may_be_run: bool) -> tuple[Ta
 
 
 async def resolve_with_job(
-    client: ReadingClient, typed: Target, *, may_be_run: bool
+    client: AsyncClient, typed: Target, *, may_be_run: bool
 ) -> tuple[Target, JobView | None]:
     """`resolve`, and the job if the target was right as typed. Both are asked at once."""
 
@@ -109,7 +111,7 @@ async def resolve_with_job(
                 return await found_job(client, typed)
         return None
 
-    target, job = await together(resolve(client, typed, may_be_run=may_be_run), guess())
+    target, job = await together(resolve(client._session, typed, may_be_run=may_be_run), guess())
     return target, job if target == typed else None
 
 
@@ -128,7 +130,9 @@ def run_named(text: str, *, pick: Pick = Pick.NEWEST) -> str:
 def _resolved(target: Target, *, pick: Pick, may_be_run: bool) -> Target:
     if is_settled(target, may_be_run=may_be_run):
         return target
-    return ask.look(lambda client: resolve(client, target, pick=pick, may_be_run=may_be_run))
+    return ask.run(
+        lambda client: resolve(client._session, target, pick=pick, may_be_run=may_be_run)
+    )
 
 
 def job_arguments(*, job_name: str = "JOB") -> Callable[[Command], Command]:
@@ -152,7 +156,7 @@ def job_arguments(*, job_name: str = "JOB") -> Callable[[Command], Command]:
     return add
 
 
-async def find(client: ReadingClient, target: Target) -> Target:
+async def find(client: AsyncClient, target: Target) -> Target:
     """The same with its run, for what changes a run. Raises `NotFound`."""
     if target.run:
         return target
@@ -160,9 +164,9 @@ async def find(client: ReadingClient, target: Target) -> Target:
     return Target(found.run, found.id)
 
 
-async def found_job(client: ReadingClient, target: Target) -> JobView:
+async def found_job(client: AsyncClient, target: Target) -> JobView:
     """The job as it is. Raises `NotFound`."""
-    return await client.get_job(target.job, target.run or None)
+    return await client._session.job(target.job, target.run or None)
 
 
 def about(
@@ -199,7 +203,7 @@ def among(
     return asked
 
 
-async def explained(client: ReadingClient, target: Target, error: NotFound) -> NotFound:
+async def explained(client: AsyncClient, target: Target, error: NotFound) -> NotFound:
     """The same refusal with what was probably meant."""
     run = target.run or (target.job if target.job.startswith("r-") else "")
     try:
@@ -228,13 +232,13 @@ def _is_called(run: RunView, text: str) -> bool:
     return run.name == text or abbreviates(text, run.id)
 
 
-async def _jobs_of(client: ReadingClient, runs: Sequence[RunView]) -> list[JobView]:
+async def _jobs_of(client: AsyncClient, runs: Sequence[RunView]) -> list[JobView]:
     """The jobs of the first few of these runs, as long as they are not too many."""
     asked, left = [], JOBS_SEARCHED_MAX
     for one in runs[:RUNS_SEARCHED]:
         left -= sum(one.jobs.values())
         if left >= 0:
-            asked.append(client.list_jobs(one.id))
+            asked.append(client._session.jobs(one.id))
     return [job for jobs in await asyncio.gather(*asked) for job in jobs]
 
 
@@ -256,7 +260,7 @@ def complete_job(
 
 
 def _complete(ctx: click.Context, incomplete: str, *, with_jobs: bool) -> list[CompletionItem]:
-    async def work(client: ReadingClient) -> list[CompletionItem]:
+    async def work(client: AsyncClient) -> list[CompletionItem]:
         with omissions.collected():  # a warning would garble the command line
             runs = await client.runs.list(RUNS_COMPLETED)
         found = [CompletionItem(one.id, help=f"{one.name} {one.state}") for one in runs]
@@ -269,6 +273,6 @@ def _complete(ctx: click.Context, incomplete: str, *, with_jobs: bool) -> list[C
 
     try:
         with ctx.scope(cleanup=False):
-            return ask.look(work, deadline_s=ask.KNOCK_TIMEOUT_S)
+            return ask.run(work, deadline_s=ask.KNOCK_TIMEOUT_S)
     except (TitanError, OSError):
         return []

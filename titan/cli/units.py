@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+__lazy_modules__ = ["titan.spec.byte_sizes"]
+
 from typing import Any
 
 import click

@@ -5,6 +5,8 @@ A list gets its filters, a noun that masters only list gets `get`, and a change 
 
 from __future__ import annotations
 
+__lazy_modules__ = ["titan.api.printed"]
+
 import contextlib
 import sys
 from collections.abc import Awaitable, Callable, Sequence

@@ -76,7 +76,7 @@ class PipesTitanClient(dagster.PipesClient, TreatAsResourceParam):
                     reader.feed(piece)
                 run.wait()
             reader.feed("\n" if reader.rest else "")
-            ended = client.get_job(job.id, run)
+            ended = client.jobs.get(run, job.id)
             metadata: dict[str, Any] = {"titan_run": run.id, "titan_attempts": ended.attempts}
             if ended.state != "COMPLETED" or reader.is_cut_off:
                 reason = ended.reason if ended.state != "COMPLETED" else _CUT_OFF

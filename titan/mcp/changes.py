@@ -30,11 +30,12 @@ from titan.api.runs import RunView
 from titan.api.steps import CountSteps, StepCounts
 from titan.common.moments import timestamp_ms_of
 from titan.errors import Conflict, InvalidSpec, NotFound
-from titan.ids import RunId, strip_v1_prefix
+from titan.ids import RunId
 from titan.mcp import answers
 from titan.mcp.service import Service, Tools, tool
 from titan.sdk import RunEdits
 from titan.sdk.names import Pick
+from titan.sdk.repairs import repairer_of
 from titan.spec.model import JobSpec
 
 _PLANS_MAX: Final = 100
@@ -108,7 +109,7 @@ class ChangeTools(Tools):
         """
         if not changes:
             raise InvalidSpec("no changes specified", hint=", ".join(_ACTIONS))
-        view, jobs = await self.client.runs.get(run), await self.client.list_jobs(run)
+        view, jobs = await self.client.runs.get(run), await self.client._session.jobs(run)
         cancels = "cancel_run" in map(_action, changes)
         if cancels and changes != [{"cancel_run": True}]:
             raise InvalidSpec('{"cancel_run": true} cannot be combined with other changes')
@@ -116,7 +117,7 @@ class ChangeTools(Tools):
         said = [f"run {run}, revision {view.revision}:"]
         said += [await self._plan(edits, change, view, jobs) for change in changes]
         query = CountSteps(run=view.id, edits=tuple(edits.edits), in_full=True)
-        if losses := loss_words([await self.client._read(query, StepCounts)]):
+        if losses := loss_words([await self.client._session.read(query, StepCounts)]):
             said.append(f"this means {losses}")
         said.append("No changes have been applied yet.")
         name = self._plans.keep(Plan(run, view.revision, edits, cancels))
@@ -168,7 +169,9 @@ class ChangeTools(Tools):
             raise InvalidSpec(_NO_APPROVALS, hint="ask your user to make this change")
         repair = Repair(
             action=action,
-            runs=tuple([RunId(await self.client._run_named(one, Pick.ONLY)) for one in runs or ()]),
+            runs=tuple(
+                [RunId(await self.client._session.run_named(one, Pick.ONLY)) for one in runs or ()]
+            ),
             pipeline=pipeline,
             table=table,
             task=task,
@@ -187,7 +190,9 @@ class ChangeTools(Tools):
             old_code=old_code,
             clean_up=clean_up,
         )
-        repairer = await self.client._repairer(repair, reason=reason or "by an assistant")
+        repairer = await repairer_of(
+            self.client._session, repair, reason=reason or "by an assistant"
+        )
         view = await repairer.plan(in_batches=not latest)  # A new version may start new runs.
         if self.service.limits.budget is not None and any(one.new_run for one in view.runs):
             raise InvalidSpec(
@@ -218,7 +223,7 @@ class ChangeTools(Tools):
                 hint="call plan_change again",
             )
         if cancels:
-            await self.client.cancel(run)
+            await self.client.runs.cancel(run)
             return f"run {run} is cancelled"
         now = await self.client.runs.mutate(
             run, edits, if_revision=revision, reason="by an assistant"
@@ -244,7 +249,7 @@ class ChangeTools(Tools):
 
     async def _refuse_way_around_gates(self, job: JobView, change: dict[str, Any]) -> None:
         """A skip or other parents could start what a gate holds back, as an approval does."""
-        spec = await self.client._read(GetJobSpec(run=job.run, job=job.id), JobSpec)
+        spec = await self.client._session.read(GetJobSpec(run=job.run, job=job.id), JobSpec)
         if spec.type == "gate" or "skip" in change or "depends_on" in change:
             raise InvalidSpec(_NO_APPROVALS, hint="ask your user to make this change")
 
@@ -257,7 +262,7 @@ class ChangeTools(Tools):
         with tempfile.TemporaryDirectory() as folder:
             file = Path(folder, "add_yaml.yaml")
             file.write_text(text, encoding="utf-8")
-            added = await self.client._yaml_edit(file)
+            added = await self.client._session.submitter.yaml_edit(file)
         edits.edits.insert(0, added)
         names = ", ".join(answers.as_json(job.id) for job in added.jobs)
         return f"- new jobs: {names}\n{textwrap.indent(text.strip(), '    ')}"
@@ -291,7 +296,7 @@ def _action(change: dict[str, Any]) -> str:
 
 def _job_named(name: str, jobs: list[JobView]) -> JobView:
     known = {str(job.id): job for job in jobs}
-    job = known.get(name) or known.get(strip_v1_prefix(name))
+    job = known.get(name)
     if job is None:
         raise NotFound(f"the run has no job {name!r}", hint=", ".join(list(known)[:20]))
     return job

@@ -49,8 +49,8 @@ class OverviewTools(Tools):
 
         `run` defaults to the latest run with that job. `offset` continues a long value.
         """
-        view = await self.client.get_job(job, run or None)
-        value = await self.client._stored_output(view.id, view.run)
+        view = await self.client._session.job(job, run or None)
+        value = await self.client._session.outputs.stored(view.id, view.run)
         text, start = _output_text(value), max(0, offset)
         end = start + answers.ANSWER_CHARS_MAX // 2
         parts = [f"job {view.id} of {view.run} is {view.state}"]
@@ -58,7 +58,7 @@ class OverviewTools(Tools):
         parts.append("it has no output" if value is None else f"output:\n  {text[start:end]}")
         if len(text) > end:
             parts.append(f"… of {len(text)} characters; call again with offset={end}")
-        for result in await self.client._cluster.result_page(view.run, [view.id], stale=False):
+        for result in await self.client._session.result_page(view.run, [view.id], stale=False):
             parts += filter(None, [plain_warning(result.notes)])
         if (await self.client.runs.get(view.run)).files_expired:
             return "\n".join([*parts, "the logs and files of its run have expired"])
@@ -148,7 +148,7 @@ class ControlTools(Tools):
         view = await self.client.runs.get(run)
         if view.over:
             return f"run {view.id} has already finished ({view.state})"
-        await self.client.cancel(view.id, clean_up=clean_up)
+        await self.client.runs.cancel(view.id, clean_up=clean_up)
         return f"run {view.id} {view.name!r} is cancelled"
 
     @tool
@@ -170,7 +170,9 @@ class ControlTools(Tools):
     ) -> str:
         """Stop a service, restart its replicas, or deploy its previous revision. Ask your user first."""
         if action == "stop":
-            await self.client.stop_service(name, await service_run(self.client, name) or None)
+            await self.client.services._stop(
+                name, await service_run(self.client._session, name) or None
+            )
             left = await self.client.services.list(name, unconfirmed=True)
             lines = [f"{one.name} is {one.reason}" for one in left]
             return "\n".join(lines) or f"service {name!r} is stopped"

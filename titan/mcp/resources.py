@@ -42,7 +42,7 @@ class Resources:
         self._client = client
 
     async def _run(self, text: str) -> str:
-        return await resolve_run(self._client, text)
+        return await resolve_run(self._client._session, text)
 
     async def log(self, run: str, job: str) -> str:
         """The last lines of a job's log."""
@@ -64,16 +64,18 @@ class Resources:
             if not file.size:
                 return ""
             if not file.pack:
-                return _readable(await self._client._fetched(Digest(file.digest)))
+                return _readable(await self._client._session.blobs.fetch(Digest(file.digest)))
             pack = Digest(file.pack)
-            return _readable(await self._client._bytes(pack, offset=file.offset, length=file.size))
+            return _readable(
+                await self._client._session.blobs.read(pack, offset=file.offset, length=file.size)
+            )
 
     async def artifact(self, key: str) -> str | bytes:
         """A published file of at most 1 MiB."""
         with _refusals():
             found = await self._client.artifacts.list(key)
             file = _small(key, {one.key: one for one in found})
-            return _readable(await self._client._fetched(Digest(file.digest)))
+            return _readable(await self._client._session.blobs.fetch(Digest(file.digest)))
 
 
 def _small(name: str, known: dict[str, _File]) -> _File:

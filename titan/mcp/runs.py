@@ -91,7 +91,7 @@ class RunTools(Tools):
         A foreach or a large map is one group with counts. `group` lists its items, and `item`
         selects items whose name contains that text.
         """
-        view, jobs = await asyncio.gather(self.client.runs.get(run), self.client.list_jobs(run))
+        view, jobs = await asyncio.gather(self.client.runs.get(run), self.client._session.jobs(run))
         rows = items_of(jobs, group=group, text=item) if group or item else folded(jobs)
         ordered = sorted(rows, key=lambda row: urgency(row.state))
         lines = [
@@ -105,7 +105,7 @@ class RunTools(Tools):
     async def why_did_it_fail(self, run: str) -> str:
         """Explain a failed run: the jobs that caused it, their reasons and log excerpts."""
         view = await self.client.runs.get(run)
-        jobs = await self.client.list_jobs(run)
+        jobs = await self.client._session.jobs(run)
         failed = [job for job in failures(jobs) if begun(job)]
         others = [job for job in failures(jobs) if not begun(job)]
         parts = [_run_line(view)]

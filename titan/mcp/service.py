@@ -43,7 +43,7 @@ class Service:
 
     async def gate_as_seen(self, name: str, run: str) -> GateView:
         """The gate as it was last listed. Raises `Conflict` if it is pending in several runs."""
-        target = await resolve_gate(self.client, Target(run, name))
+        target = await resolve_gate(self.client._session, Target(run, name))
         gate = await self.client.gates.get(name, run=target.run or None)
         return self.gates_seen.get((gate.run, gate.id), gate)
 
@@ -88,7 +88,9 @@ def tool(work: Callable[P, Awaitable[str]]) -> Callable[P, Awaitable[str]]:
         assert isinstance(tools, Tools)
         try:
             for name in kwargs.keys() & {"run", "run_id"}:
-                kwargs[name] = await resolve_run(tools.client, str(kwargs[name]), pick=tools.pick)
+                kwargs[name] = await resolve_run(
+                    tools.client._session, str(kwargs[name]), pick=tools.pick
+                )
             with omissions.collected() as lacks:
                 text = await work(*args, **kwargs)
             return "\n".join((text, *(one for one in lacks if one not in text)))

@@ -65,7 +65,7 @@ class ReadTools(Tools):
         if not found.
         """
         try:
-            run, job = await resolve(self.client, Target.parse(job_id), may_be_run=True)
+            run, job = await resolve(self.client._session, Target.parse(job_id), may_be_run=True)
             found = self.client.jobs.get(job, run=run or None) if job else self.client.runs.get(run)
             status = (await found).state
         except NotFound:
@@ -75,7 +75,7 @@ class ReadTools(Tools):
     @tool
     async def get_job_logs(self, job_id: str) -> str:
         """Return the end of a job's log in the latest run that has it. Use `read_log` for more."""
-        run, job = await resolve(self.client, Target.parse(job_id))
+        run, job = await resolve(self.client._session, Target.parse(job_id))
         lines = lines_of(await self.client.jobs.logs(job or job_id, run=run or None))
         shown = lines[-_LOG_LINES:]
         while sum(map(len, shown)) > answers.ANSWER_CHARS_MAX and len(shown) > 1:
@@ -180,7 +180,7 @@ class SubmitTools(Tools):
         with TemporaryDirectory() as folder:
             path = Path(folder, script_name)
             path.write_text(script_content, encoding="utf-8")
-            await self.client.upload_file(path)
+            await self.client.artifacts.upload(path)
         return answers.as_json(
             {"status": "deployed", "script_name": script_name, "master_response": "DEPLOY_SUCCESS"}
         )

@@ -22,6 +22,21 @@ from titan import _refuse_windows
 _refuse_windows()
 
 # ruff: noqa: E402
+__lazy_modules__ = [
+    "titan.sdk.edits",
+    "titan.sdk.graph.classes",
+    "titan.sdk.graph.node",
+    "titan.sdk.graph.pipeline",
+    "titan.sdk.graph.task",
+    "titan.sdk.graph.values",
+    "titan.sdk.jobs.job",
+    "titan.sdk.sync_base",
+    "titan.sdk.sync_client",
+    "titan.sdk.task.step_function",
+]
+
+importlib.import_module("titan.sdk.task")  # Later, it would take the place of the decorator.
+
 from titan.sdk.edition import use_edition
 from titan.sdk.edits import RunEdits
 from titan.sdk.graph.classes import Bindable, TaskClass

@@ -42,8 +42,7 @@ from titan.files.given_files import GIVEN_CHECKPOINT, own_checkpoint
 from titan.ids import Digest, RunId, is_digest
 from titan.limits import BLOB_BLOCK_BYTES, FILES_AT_ONCE, LIST_PAGE_MAX, PACK_SPAN_BYTES
 from titan.project.bundle import bundle_project
-from titan.sdk.blobs import BlobsApi
-from titan.sdk.left_files import LeftFilesApi
+from titan.sdk.left_files import LeftFiles
 from titan.sdk.replaced_files import Contents, announce, mode_for
 from titan.spec.file_names import named, readable, to_name, to_text
 from titan.spec.globs import clean, matches
@@ -183,60 +182,50 @@ class _Download:
         return sorted(str(path) for path in gone if path.is_file())
 
 
-class ArtifactsApi(BlobsApi, LeftFilesApi):
-    """Artifacts of a client. Arguments named `run` take a run id or a handle."""
+class ArtifactFiles(LeftFiles):
+    """The artifacts of a session."""
 
     # --- uploading ------------------------------------------------------------------------------
 
-    async def upload_file(self, path: str | os.PathLike[str]) -> str:
-        """Uploads a file and returns its digest. Content that the cluster already has is not sent.
-
-        The file is kept under the key `uploads/<name>` until another file of that name replaces it.
-        Files that a run uses are kept as long as the run.
-        """
-        return await self.artifacts.publish(f"{UPLOADS}{to_text(Path(path).name)}", path)
-
-    async def _upload_folder(
+    async def upload_folder(
         self, folder: str | os.PathLike[str], *, name: str = "", key: str = ""
     ) -> str:
         name = to_text(name or Path(folder).resolve().name) or "project"
         with await asyncio.to_thread(bundle_project, folder) as packed:
-            bundle = await packed.sealed(self._seal)
-            await self._put_bundle(bundle)
-            await self._write(
+            bundle = await packed.sealed(self._session.blobs.seal)
+            await self._session.blobs.put_bundle(bundle)
+            await self._session.write(
                 PublishArtifact(key=key or f"{UPLOADS}{name}", digest=bundle.digest, name=name)
             )
             return bundle.digest
 
     # --- keys -----------------------------------------------------------------------------------
 
-    async def _publication(self, key: str, file: str | os.PathLike[str]) -> PublishArtifact:
+    async def publication(self, key: str, file: str | os.PathLike[str]) -> PublishArtifact:
         """Store a file; the command that puts it under a key."""
         path = Path(file)
-        digest, _size = await self._put_file(path)
+        digest, _size = await self._session.blobs.put_file(path)
         mode = (await asyncio.to_thread(path.stat)).st_mode & 0o777
         return PublishArtifact(key=key, digest=digest, name=to_text(path.name), mode=mode)
 
-    async def get_artifact(
-        self, key: str, save_path: str | os.PathLike[str] | None = None
-    ) -> Path | None:
+    async def get(self, key: str, save_path: str | os.PathLike[str] | None = None) -> Path | None:
         """Downloads an artifact by key. Returns its local path, or None if the key does not exist.
 
         `save_path` is the destination file or directory. It defaults to the temporary directory.
         """
-        found = await self._artifact(key)
+        found = await self.find(key)
         if found is None:
             return None
         path = _target(save_path, to_name(found.name))
         await announce({path: Contents(found.size, found.digest)})
         with progress.shown("Downloading", total_bytes=found.size):
-            await self._get(found.digest, path, mode=found.mode)
+            await self._session.blobs.get(found.digest, path, mode=found.mode)
         return path
 
-    async def _artifact(self, key: str) -> ArtifactView | None:
-        return await self._read(GetArtifact(key=key), ArtifactView | None)  # type: ignore[arg-type]
+    async def find(self, key: str) -> ArtifactView | None:
+        return await self._session.read(GetArtifact(key=key), ArtifactView | None)  # type: ignore[arg-type]
 
-    async def fetch_artifact(
+    async def fetch(
         self,
         name: str,
         save_path: str | os.PathLike[str] | None = None,
@@ -249,33 +238,33 @@ class ArtifactsApi(BlobsApi, LeftFilesApi):
         """
         name = readable(name)
         for key in (name, f"{UPLOADS}{name}"):
-            path = await self.get_artifact(key, save_path)
+            path = await self.get(key, save_path)
             if path is not None:
                 return path
         if is_digest(name):
             path = _target(save_path, name)
             await announce({path: None})
             try:
-                await self._get(Digest(name), path)
+                await self._session.blobs.get(Digest(name), path)
             except NotFound:
                 return None
             return path
         job, colon, inside = name.partition(":")
         try:
-            return await self._fetch_output(job, inside, save_path, run) if colon else None
+            return await self.fetch_output(job, inside, save_path, run) if colon else None
         except TransientResult:
             raise
         except NotFound:  # it has expired
             return None
 
-    async def _fetch_output(
+    async def fetch_output(
         self, job: str, inside: str, save_path: str | os.PathLike[str] | None, run: object | None
     ) -> Path | None:
         try:
-            view = await self.get_job(job, run)
+            view = await self._session.job(job, run)
         except NotFound:
             return None
-        sets = await self._file_sets(view.run, view.id)  # it says if they have expired
+        sets = await self.file_sets(view.run, view.id)  # it says if they have expired
         hits = [one for one in sets if any(file.path == inside for file in one.files)]
         if len(hits) > 1:
             raise UserError(
@@ -287,7 +276,7 @@ class ArtifactsApi(BlobsApi, LeftFilesApi):
         found = next(file for file in hits[0].files if file.path == inside)
         path = _target(save_path, Path(to_name(found.path)).name)
         await announce({path: Contents(found.size, found.digest)})
-        await self._get_outputs({path: found})
+        await self.get_outputs({path: found})
         if inside in hits[0].listing.times:
             restore_times({str(path): hits[0].listing.times[inside]})
         return path
@@ -295,13 +284,7 @@ class ArtifactsApi(BlobsApi, LeftFilesApi):
     # --- checkpoints ----------------------------------------------------------------------------
 
     async def publish_checkpoint(self, folder: str | os.PathLike[str]) -> None:
-        """Atomically publishes a folder as the current task's checkpoint.
-
-        Hidden folders and temporary hidden files are excluded, as in the worker's checkpoints.
-        Raises `UserError` outside a task, and `Conflict` if
-        the attempt has been superseded or files change during the upload.
-        """
-        if not self._attempt:
+        if not self._session.attempt:
             raise UserError(
                 "checkpoints are available only inside a task", hint="call it from a running job"
             )
@@ -323,24 +306,22 @@ class ArtifactsApi(BlobsApi, LeftFilesApi):
             )
         if await asyncio.to_thread(look_at, root) != look:
             raise Conflict("files changed while being published", reason="changed")
-        await self._write(
+        await self._session.write(
             PublishCheckpoint(
-                attempt=self._attempt, manifest=manifest, taken_ms=taken_ms, is_own=is_own
+                attempt=self._session.attempt, manifest=manifest, taken_ms=taken_ms, is_own=is_own
             )
         )
 
     async def _put_path(self, digest: Digest, path: Path) -> None:
         with await asyncio.to_thread(path.open, "rb") as stream:
-            await self._put(digest, os.fstat(stream.fileno()).st_size, lambda: stream)
+            await self._session.blobs.put(digest, os.fstat(stream.fileno()).st_size, lambda: stream)
 
     # --- what jobs leave ------------------------------------------------------------------------
 
-    async def _all_outputs(self, run: RunId, job: str) -> list[JobFile]:
-        return [
-            file for one in await self._file_sets(run, job, to_read=False) for file in one.files
-        ]
+    async def listed(self, run: RunId, job: str) -> list[JobFile]:
+        return [file for one in await self.file_sets(run, job, to_read=False) for file in one.files]
 
-    async def _file_sets(self, run: RunId, job: str, *, to_read: bool = True) -> list[_FileSet]:
+    async def file_sets(self, run: RunId, job: str, *, to_read: bool = True) -> list[_FileSet]:
         """Leaves out transient artifacts. Raises `TransientResult` to read those of a named job."""
         files: list[_FileSet] = []
         after = ""
@@ -348,7 +329,7 @@ class ArtifactsApi(BlobsApi, LeftFilesApi):
             query = GetOutputs(
                 run=run, job=job, limit=LIST_PAGE_MAX, after=after, instances=bool(job)
             )
-            views = await self._read(query, list[OutputsView])
+            views = await self._session.read(query, list[OutputsView])
             for view in views:
                 if to_read and view.expired and (view.manifest.files or view.manifest.listing):
                     raise NotFound(f"the logs and files of run {run} have expired")
@@ -360,7 +341,7 @@ class ArtifactsApi(BlobsApi, LeftFilesApi):
                 return files
             after = views[-1].job
 
-    async def download_artifacts(
+    async def download(
         self,
         run: object,
         job: str | None = None,
@@ -368,31 +349,15 @@ class ArtifactsApi(BlobsApi, LeftFilesApi):
         to: str | os.PathLike[str] = ".",
         *,
         together: bool = False,
-    ) -> list[Path]:
-        """Downloads the artifacts of a job or a whole run into a folder. Returns the paths written.
-
-        Files keep their relative paths. For a whole run or a `foreach` job, each job gets a subfolder
-        named after it, unless `together` is true.
-        """
-        return await self._download_files(run, job, pattern, to, together=together)
-
-    async def _download_files(
-        self,
-        run: object,
-        job: str | None,
-        pattern: str,
-        to: str | os.PathLike[str],
-        *,
-        together: bool,
         were_here: Iterable[Path] = (),
     ) -> list[Path]:
         """`were_here`: the local paths that existed before the run."""
         wanted = pattern if pattern == "**" else clean(pattern)
         if job is None:
-            sets = await self._file_sets(RunId(str(run)), "")
+            sets = await self.file_sets(RunId(str(run)), "")
         else:
-            view = await self.get_job(str(job), run)
-            sets = await self._file_sets(view.run, view.id)
+            view = await self._session.job(str(job), run)
+            sets = await self.file_sets(view.run, view.id)
         is_one = together or (job is not None and sum(bool(one.files) for one in sets) < 2)
         download = _Download()
         for one in current_versions(sets) if is_one else sets:
@@ -415,7 +380,7 @@ class ArtifactsApi(BlobsApi, LeftFilesApi):
         await announce({**files, **dict.fromkeys(download.links)})
         total = sum(file.size for file in download.files.values())
         with progress.shown("Downloading", total_bytes=total):
-            await self._get_outputs(download.files)
+            await self.get_outputs(download.files)
         await asyncio.to_thread(download.finish)
         if left := await asyncio.to_thread(download.outdated):
             warn(
@@ -425,15 +390,15 @@ class ArtifactsApi(BlobsApi, LeftFilesApi):
             )
         return [*download.files, *download.links]
 
-    async def _save_sets(self, sets: Iterable[_FileSet], to: Path) -> list[Path]:
+    async def save_sets(self, sets: Iterable[_FileSet], to: Path) -> list[Path]:
         download = _Download()
         for one in sets:
             download.add(one, pattern="**", root=to)
-        await self._get_outputs(download.files)
+        await self.get_outputs(download.files)
         await asyncio.to_thread(download.finish)
         return list(download.files)
 
-    async def _get_outputs(self, places: dict[Path, JobFile]) -> None:
+    async def get_outputs(self, places: dict[Path, JobFile]) -> None:
         small: list[PackedFile] = []
         alone: list[Path] = []
         for path, file in places.items():
@@ -443,7 +408,11 @@ class ArtifactsApi(BlobsApi, LeftFilesApi):
                 alone.append(path)
         for span in spans_of(small):
             length = span.end - span.start
-            data = await self._bytes(span.pack, offset=span.start, length=length) if length else b""
+            data = (
+                await self._session.blobs.read(span.pack, offset=span.start, length=length)
+                if length
+                else b""
+            )
             if len(data) != length:
                 raise Conflict(f"blob {span.pack[:12]}… is too short", reason="digest_mismatch")
             await asyncio.to_thread(span.write, data)
@@ -453,15 +422,15 @@ class ArtifactsApi(BlobsApi, LeftFilesApi):
 
     async def _get_alone(self, file: JobFile, path: Path) -> None:
         if file.pack:
-            await self._get(
+            await self._session.blobs.get(
                 Digest(file.pack), path, offset=file.offset, length=file.size, mode=file.mode
             )
         else:
-            await self._get(Digest(file.digest), path, mode=file.mode)
+            await self._session.blobs.get(Digest(file.digest), path, mode=file.mode)
 
     async def _files(self, view: OutputsView) -> _FileSet:
         try:
-            listing = await read_listing(view.manifest, self._load)
+            listing = await read_listing(view.manifest, self._session.blobs.load)
         except ValueError as error:
             raise UserError(str(error)) from None
         pack = view.manifest.pack

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+__lazy_modules__ = ["titan.spec.call_marks", "titan.spec.inputs", "titan.spec.sharing"]
+
 import datetime
 import functools
 import os

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import functools
 import re
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
-from contextlib import aclosing, closing, suppress
-from typing import TYPE_CHECKING, Any, Final, Generic, ParamSpec, TypeVar, cast
+from contextlib import closing, suppress
+from typing import TYPE_CHECKING, Any, Final, Generic, ParamSpec, TypeVar
 
 import msgspec
 
@@ -18,6 +17,7 @@ from titan.common.progress import QUIET_S, CallProgress, has_terminal
 from titan.errors import TimedOut, TitanError, UserError
 from titan.ids import Digest, RunId, new_run_id
 from titan.limits import (
+    CALL_SNAPSHOTS_BYTES_MAX,
     CALLS_AWAITED_MAX,
 )
 from titan.sdk import sending
@@ -34,24 +34,24 @@ from titan.sdk.graph.node import Node, as_argument, placing
 from titan.sdk.graph.pipeline import Pipeline, call_graph
 from titan.sdk.graph.project_layout import layout_of_graph, settle_in
 from titan.sdk.graph.task import Task, opened
+from titan.sdk.graph.values import Snapshots, ValueRef
 from titan.sdk.handles import AsyncRunHandle
 from titan.sdk.results import _ENDED, _Call
-from titan.sdk.runs import RunsApi, checked
-from titan.sdk.streams import items_of
+from titan.sdk.runs import checked
 from titan.sdk.task.call_order import current_order, send_with_history
 from titan.sdk.task.context import identity, task_attempt
 from titan.sdk.transport.thread_loop import if_interrupted
 from titan.sdk.user_code import main_guard
 from titan.sdk.user_code.projects import bundle_here
-from titan.sdk.values import ValuesApi
+from titan.sdk.values import serialized
 from titan.spec.dates import Day
 from titan.spec.durations import Duration, seconds_of
 from titan.spec.model import JobSpec, PipelineSpec
 
 if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient
-    from titan.sdk.futures.future import TaskFuture
     from titan.sdk.graph.moments import Moment
+    from titan.sdk.session import Session
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -82,7 +82,7 @@ class AsyncCallHandle(AsyncRunHandle, Generic[R]):
     async def cancel(self) -> None:
         """Cancels the call and the calls it submitted; if it was made outside a task, its whole run."""
         is_child = task_attempt() and identity().run == self.id
-        await (self._client.cancel(self.node.id, self.id) if is_child else super().cancel())
+        await (self._client.jobs.cancel(self.id, self.node.id) if is_child else super().cancel())
 
     def stream(self, timeout: Duration | None = None) -> AsyncIterator[Any]:
         """Yields the items of a generator task as it produces them. See `AsyncClient.stream`."""
@@ -91,38 +91,36 @@ class AsyncCallHandle(AsyncRunHandle, Generic[R]):
 
     async def done(self) -> bool:
         """Returns whether the call has finished, successfully or not."""
-        return (await self._client.get_job(self.node.id, self.id)).state in _ENDED
+        return (await self._client.jobs.get(self.id, self.node.id)).state in _ENDED
 
 
-class CallsApi(RunsApi, ValuesApi):
-    """Calls of a client."""
+class Calls:
+    """The graphs of calls that a session submits. `AsyncClient` describes the public methods."""
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        # By pipeline: the version that this session has last saved, and its nodes.
+        self.saved_nodes: dict[str, tuple[int, list[Node[Any]]]] = {}
+        self._snapshots = Snapshots(bytes_max=CALL_SNAPSHOTS_BYTES_MAX)  # of repeated arguments
 
     async def submit(
-        self, task: Task[P, R], /, *args: P.args, **kwargs: P.kwargs
-    ) -> AsyncCallHandle[R]:
-        """Submits one call of a task as a new run and returns its handle.
-
-        Inside a task, the call joins that task's run. Raises `TypeError` if an argument does not
-        match the signature or cannot be serialized.
-        """
+        self, task: Task[..., R], args: tuple[Any, ...], kwargs: dict[str, Any]
+    ) -> tuple[RunId, Node[R]]:
         await self._load_earlier_calls()
         graph, node = call_graph(task, args, kwargs, snapshots=self._snapshots)
-        handle = await self.submit_pipeline(graph)
-        return AsyncCallHandle(cast("AsyncClient", self), handle.id, node)
+        return await self.submit_pipeline(graph), node
+
+    async def put(self, value: R, *, serializer: str) -> ValueRef[R]:
+        if serializer not in ("", "pickle", "cloudpickle"):
+            raise UserError(f"unknown serializer {serializer!r}", hint='"pickle" or "cloudpickle"')
+        content, stored = await asyncio.to_thread(serialized, value, serializer)
+        await self._session.blobs.put(stored.digest, len(content), content.open)
+        return stored
 
     async def _load_earlier_calls(self) -> None:
         """Naming a task's call needs them, and must not block this event loop."""
         if (order := current_order()) is not None:
-            await order.load(self._cluster)
-
-    def future(self, call_id: str, /) -> TaskFuture[Any]:
-        """Returns the future of the call with this `TaskFuture.id`, also if its run is archived.
-
-        This does not contact the cluster. Using the future raises `NotFound` for an unknown ID, and
-        `Expired` for a call that retention has deleted. Values are unpickled only if this client's user
-        has submitted the call and nobody else has changed it. Otherwise they must be plain data.
-        """
-        return cast("AsyncClient", self)._for_futures.future(call_id)
+            await order.load(self._session)
 
     async def map(
         self,
@@ -133,15 +131,6 @@ class CallsApi(RunsApi, ValuesApi):
         progress: bool = True,
         idempotency_key: str | None = None,
     ) -> list[R]:
-        """Calls a task in parallel over the iterables, like the built-in `map`, as one run.
-
-        Returns the results in input order. Raises `CallFailed` for the first call without a result;
-        the other calls in its `run` continue. Raises `TimedOut` after `timeout` seconds.
-
-        With `return_exceptions`, waits for all calls and returns a `CallFailed` in place of each
-        missing result. `progress` shows a bar if standard error is a terminal. `idempotency_key` is
-        as in `runs.submit`.
-        """
         timeout = seconds_of(timeout)
         await self._load_earlier_calls()
         known, first, named = opened(task, (), {})
@@ -151,18 +140,16 @@ class CallsApi(RunsApi, ValuesApi):
         nodes = graph.add_each(known, ((*first, *args) for args in rows), named, is_lazy=is_lazy)
         if not nodes:
             return []
-        handle = await self.submit_pipeline(graph, idempotency_key=idempotency_key)
-        is_shown = progress and not self._attempt and has_terminal()
+        run = await self.submit_pipeline(graph, idempotency_key=idempotency_key)
+        is_shown = progress and not self._session.attempt and has_terminal()
         bar = (
-            self._cluster.beside(self._show(handle.id, len(nodes)), name="progress")
-            if is_shown
-            else None
+            self._session.beside(self._show(run, len(nodes)), name="progress") if is_shown else None
         )
-        note = f"run {handle} is still running; to cancel it: titan cancel {handle}"
+        note = f"run {run} is still running; to cancel it: titan cancel {run}"
         try:
             with if_interrupted(note):
-                found = await self._results.values(
-                    handle.id, nodes, timeout=timeout, keeps_failures=return_exceptions
+                found = await self._session.results.values(
+                    run, nodes, timeout=timeout, keeps_failures=return_exceptions
                 )
         finally:
             if bar is not None:
@@ -175,18 +162,13 @@ class CallsApi(RunsApi, ValuesApi):
         with closing(CallProgress(run, total=total)) as bar, suppress(TitanError):
             while True:
                 await asyncio.sleep(QUIET_S / 2)
-                counts = (await self.runs.get(run)).jobs
+                counts = (await self._session.run(run)).jobs
                 finished = sum(counts.get(state, 0) for state in _ENDED)
                 bar.update(finished, failed=finished - counts.get("COMPLETED", 0))
 
     async def as_completed(
         self, calls: Iterable[H], timeout: Duration | None = None
     ) -> AsyncIterator[H]:
-        """Yields the handles from `submit` as their calls finish, successfully or not.
-
-        Watches the first 1,000 unfinished calls at a time. Raises `TimedOut` if calls are unfinished
-        `timeout` seconds after the iteration began; they continue.
-        """
         timeout = seconds_of(timeout)
         handles: list[Any] = list({id(one): one for one in calls}.values())
         finished: asyncio.Queue[Any] = asyncio.Queue()  # holds each handle at most once
@@ -197,18 +179,18 @@ class CallsApi(RunsApi, ValuesApi):
         async def watch() -> None:
             try:
                 for handle in unwatched:
-                    await self._results.until_over(handle.id, handle.node.id)
+                    await self._session.results.until_over(handle.id, handle.node.id)
                     finished.put_nowait(handle)
             except Exception as error:
                 finished.put_nowait(error)
 
         count = min(len(handles), CALLS_AWAITED_MAX)
-        watchers = [self._cluster.beside(watch(), name="as_completed") for _ in range(count)]
+        watchers = [self._session.beside(watch(), name="as_completed") for _ in range(count)]
         deadline_s = None if timeout is None else asyncio.get_running_loop().time() + timeout
         try:
             for left in range(len(handles), 0, -1):
                 if finished.empty():
-                    waiting = self._waits.unrecorded(Wait(run=RunId(handles[0].id)))
+                    waiting = self._session.waits.unrecorded(Wait(run=RunId(handles[0].id)))
                     try:
                         async with waiting.lending(), asyncio.timeout_at(deadline_s):
                             found = await finished.get()
@@ -224,22 +206,6 @@ class CallsApi(RunsApi, ValuesApi):
                 watcher.cancel()
             await asyncio.gather(*watchers, return_exceptions=True)
 
-    async def stream(
-        self, run: object, node: Any, timeout: Duration | None = None
-    ) -> AsyncIterator[Any]:
-        """Yields the items of a generator task's node as it produces them, each once and in order.
-
-        With a job id in place of the node, items are plain data, or unpickled as in `future`.
-
-        A retry starts the generator again. Items already delivered are skipped if it repeats them;
-        otherwise this raises `Conflict` (`stream_changed`). Raises `CallFailed` after the items that
-        came before a failure, and `TimedOut` after `timeout` seconds without an item.
-        """
-        timeout = seconds_of(timeout)
-        async with aclosing(items_of(self._results, str(run), node, timeout=timeout)) as items:
-            async for item in items:
-                yield item
-
     async def submit_pipeline(
         self,
         graph: Pipeline,
@@ -249,12 +215,7 @@ class CallsApi(RunsApi, ValuesApi):
         no_cache: bool = False,
         idempotency_key: str | None = None,
         date: Day | None = None,
-    ) -> AsyncRunHandle:
-        """Submits a `Pipeline` and returns the run's handle.
-
-        Inside a task, the jobs join that task's run, and none of the options is allowed. See
-        `runs.submit` for them.
-        """
+    ) -> RunId:
         tags = labels_of(labels)
         main_guard.refuse_while_importing()
         if tags and task_attempt():
@@ -281,9 +242,9 @@ class CallsApi(RunsApi, ValuesApi):
                 hint="leave it out: a retried task already reuses its calls",
             )
         if (order := current_order()) is not None:
-            await order.name_graph(self._cluster, graph)
+            await order.name_graph(self._session, graph)
         is_in_task = bool(task_attempt())
-        specs, bundle, times = await self._store_graph(
+        specs, bundle, times = await self.store_graph(
             graph, program=execution(), open_world=is_in_task
         )
         if is_in_task:
@@ -305,20 +266,19 @@ class CallsApi(RunsApi, ValuesApi):
             owner=owner(),
         )
         with if_interrupted(f"{'the run' if key else f'run {command.run}'} may have started"):
-            started = await self._submit(command, key=key)
-        return self._handle(started.id, graph)
+            return await self._session.submitter.submit(command, key=key)
 
-    async def _store_graph(
+    async def store_graph(
         self, graph: Pipeline, *, program: str, open_world: bool = False
     ) -> tuple[tuple[JobSpec, ...], Digest, Digest]:
         """Upload what the graph needs. Returns its jobs, its project and the times of its files."""
         layout = layout_of_graph(graph)
         settle_in(layout, graph, is_given=graph.project is not None)
         specs = checked(graph.name, graph.specs(), open_world=open_world)
-        bundle, times = await sending.upload_project(self._cluster, layout)
+        bundle, times = await sending.upload_project(self._session, layout)
         if graph.moments():
             specs = await self._with_moments(specs, graph.moments(), latest=bundle)
-        specs = await sending.prepare(self._cluster, [graph], specs, program=program)
+        specs = await sending.prepare(self._session, [graph], specs, program=program)
         return specs, bundle, times
 
     async def _with_moments(
@@ -329,16 +289,16 @@ class CallsApi(RunsApi, ValuesApi):
         for end, layout, version in moments:
             bundle, times = Digest(bundle_here(layout.root)), Digest("")
             if version is not None:
-                bundle, times = await self._cluster.put_project(version)
+                bundle, times = await self._session.put_project(version)
             found += (
-                one if bundle == latest else sending.with_project(self._cluster, one, bundle, times)
+                one if bundle == latest else sending.with_project(self._session, one, bundle, times)
                 for one in specs[len(found) : end]
             )
         return (*found, *specs[len(found) :])
 
     async def _add_children(
         self, graph: Pipeline, specs: Iterable[JobSpec], bundle: Digest
-    ) -> AsyncRunHandle:
+    ) -> RunId:
         """Add them to the task's own run, without those that an earlier attempt has added."""
         run = RunId(identity().run)
         own = tuple(_as_child(spec, bundle) for spec in specs)
@@ -346,28 +306,19 @@ class CallsApi(RunsApi, ValuesApi):
         is_ordered = any(node.task.task_options.get("after") != [] for node in graph)
         if (order := current_order()) and order.follows_failure(is_harmless=not is_ordered):
             command = msgspec.structs.replace(command, follows_failure=True)
-        await send_with_history(self._cluster, command)
-        return self._handle(run, graph)
+        await send_with_history(self._session, command)
+        return run
 
     # --- results --------------------------------------------------------------------------------
 
-    async def _wait_call(self, run: str, job: str, timeout: float | None) -> str:
-        """How a call has ended, once it has; its result stays where it is."""
-        return (await self._results.end_of(run, job, timeout)).state
-
-    @functools.cached_property
-    def _saved_nodes(self) -> dict[str, tuple[int, list[Node[Any]]]]:
-        """By pipeline: the version that this client has last saved, and its nodes."""
-        return {}
-
-    async def _declared_calls(self, run: str) -> list[Node[Any] | _Call]:
+    async def declared(self, run: str) -> list[Node[Any] | _Call]:
         """Of a run that was not submitted as a graph."""
         if task_attempt() and identity().run == run:
             return []  # a task would wait for itself
-        view = await self.runs.get(run)
-        version, nodes = self._saved_nodes.get(view.pipeline, (0, []))
+        view = await self._session.run(run)
+        version, nodes = self.saved_nodes.get(view.pipeline, (0, []))
         own = {one.id: one for one in nodes if version == view.pipeline_version}
-        calls = (one.id for one in await self.list_jobs(run) if one.group.endswith("()"))
+        calls = (one.id for one in await self._session.jobs(run) if one.group.endswith("()"))
         return [own.get(one, _Call(one)) for one in calls if not _CHILD.search(one)]
 
 

@@ -1,9 +1,11 @@
 """`Cluster`: all that calls, futures and steps need from a cluster. They never use a client.
 
-`client_cluster.py` implements it over the network, and `tests/sdk/in_process.py` over a state machine.
+`session.py` implements it over the network, and `tests/sdk/in_process.py` over a state machine.
 """
 
 from __future__ import annotations
+
+__lazy_modules__ = ["titan.api.operations"]
 
 import asyncio
 import os
@@ -158,9 +160,9 @@ class Cluster(ABC):
     async def run(self, run: str) -> RunView:
         return await self.read(GetRun(run=RunId(run), full=True), RunView)
 
-    async def job(self, job_id: str, run: str) -> JobView:
-        """Return a job. A task that sees its end has read its outcome."""
-        job = await self.read(GetJob(job=job_id, run=run), JobView)
+    async def job(self, job_id: str, run: object | None = None) -> JobView:
+        """Return a job, by default of the newest run that has it. A task that sees its end has read it."""
+        job = await self.read(GetJob(job=job_id, run="" if run is None else str(run)), JobView)
         if self.attempt and job.ended_ms:
             from titan.sdk.task.call_order import current_order
 

@@ -8,6 +8,7 @@ import tempfile
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -21,18 +22,22 @@ from titan.pipeline_file.source_file import SourceFile
 from titan.project.bundle import Bundle
 from titan.project.layout import is_no_project
 from titan.sdk.caller import date_of, labels_of, owner
-from titan.sdk.handles import AsyncRunHandle
-from titan.sdk.runs import RunsApi
 from titan.sdk.stored_project import StoredProject
 from titan.spec import partial
 from titan.spec.dates import Parameter
 from titan.spec.model import SCHEDULED_TIME, JobSpec, PipelineSpec, is_outdated
 
+if TYPE_CHECKING:
+    from titan.sdk.session import Session
 
-class CodeApi(RunsApi):
+
+class RunCode:
     """The code of runs."""
 
-    async def _submit_only(
+    def __init__(self, session: Session) -> None:
+        self._session = session
+
+    async def submit_only(
         self,
         path: str | os.PathLike[str],
         names: Sequence[str],
@@ -42,22 +47,21 @@ class CodeApi(RunsApi):
         *,
         interactive: bool = False,
         date: str | None = None,
-    ) -> AsyncRunHandle:
-
+    ) -> RunId:
         earlier = RunId(inputs_from)
-        loaded = await self._loaded(path)
+        loaded = await self._session.submitter.load(path)
         spec = partial.only(loaded.spec, names, inputs_from=earlier)
         if interactive:
             spec = partial.with_terminal(spec, names[0])
         known = (await self._code(earlier)).parameters if earlier else {}
-        source = await self.runs.get(earlier) if earlier else None
+        source = await self._session.run(earlier) if earlier else None
         if source is not None and source.date:
             if date_of(date) not in ("", source.date):
                 raise UserError(f"the inputs of run {earlier} are for {source.date}, not {date}")
             date = source.date
         await self._check_results(spec, earlier)
         kept = {name: one for name, one in known.items() if name in spec.inputs and one is not None}
-        async with self._bundled(loaded) as (bundle, times):
+        async with self._session.submitter.bundled(loaded) as (bundle, times):
             command = run_command(
                 spec,
                 run=new_run_id(),
@@ -73,12 +77,12 @@ class CodeApi(RunsApi):
             )
         if SCHEDULED_TIME in known:
             command.parameters.setdefault(SCHEDULED_TIME, known[SCHEDULED_TIME])
-        return await self._submit(command)
+        return await self._session.submitter.submit(command)
 
     async def _check_results(self, spec: PipelineSpec, earlier: RunId) -> None:
         """Raise before a run is started whose jobs could only be skipped."""
         reused = {job.id for job in spec.jobs if job.result_from}
-        views = {one.id: one for one in await self.list_jobs(earlier)} if reused else {}
+        views = {one.id: one for one in await self._session.jobs(earlier)} if reused else {}
         strict = (job for job in spec.jobs if job.trigger == "all_success")
         needed = {name for job in strict for name in job.depends_on}
         for job in spec.jobs:
@@ -95,19 +99,21 @@ class CodeApi(RunsApi):
                 )
 
     async def _code(self, run: object, *, with_jobs: bool = False) -> CodeView:
-        return await self._read(GetCode(run=RunId(str(run)), with_jobs=with_jobs), CodeView)
+        return await self._session.read(GetCode(run=RunId(str(run)), with_jobs=with_jobs), CodeView)
 
     async def _source(self, code: CodeView) -> SourceFile:
-        return msgspec.msgpack.decode(await self._load(code.source_file), type=SourceFile)
+        return msgspec.msgpack.decode(
+            await self._session.blobs.load(code.source_file), type=SourceFile
+        )
 
     @asynccontextmanager
     async def _stored_project(self, bundle: Digest) -> AsyncIterator[StoredProject]:
         with tempfile.TemporaryDirectory(prefix="titan-code-") as folder:
             archive = Path(folder, "bundle")
-            await self._get_bundle(bundle, archive)
+            await self._session.blobs.get_bundle(bundle, archive)
             yield await asyncio.to_thread(StoredProject.read, archive, scratch=Path(folder))
 
-    async def _local_changes(self, run: object, folder: Path) -> list[str]:
+    async def local_changes(self, run: object, folder: Path) -> list[str]:
         """The run's files that differ in the folder; none if that is not the run's project."""
         code = await self._code(run)
         source = await self._source(code) if code.source_file else None
@@ -128,7 +134,7 @@ class CodeApi(RunsApi):
             changed += [source.name] if local != source.text else []
         return changed
 
-    async def _use_code(
+    async def use(
         self,
         run: object,
         path: str | os.PathLike[str],
@@ -156,7 +162,7 @@ class CodeApi(RunsApi):
         staying = [
             job
             for job in code.in_progress
-            if not moves_tasks or (await self.get_job(job, run)).live
+            if not moves_tasks or (await self._session.job(job, run)).live
         ]
         if staying and not is_one_of_many:
             warn(
@@ -176,8 +182,8 @@ class CodeApi(RunsApi):
                     f"the run was submitted as {place.name}, which is not in {place.parent.absolute()}",
                     hint="name the pipeline file or its folder",
                 )
-        loaded = await self._loaded(place)
-        is_partial = partial.LABEL in (await self.runs.get(run)).labels
+        loaded = await self._session.submitter.load(place)
+        is_partial = partial.LABEL in (await self._session.run(str(run))).labels
         jobs = _changed_jobs(code.jobs, loaded.spec, is_partial=is_partial)
         added = {
             name: one for name, one in loaded.spec.inputs.items() if name not in code.parameters
@@ -186,7 +192,7 @@ class CodeApi(RunsApi):
             raise UserError(f"the run has no parameter '{required}'", hint="give it a default")
         if loaded.source.digest != code.source_file:
             _note_unused_defaults(loaded.spec, code.parameters)
-        async with self._bundled(loaded) as (bundle, times):
+        async with self._session.submitter.bundled(loaded) as (bundle, times):
             return UseCode(
                 bundle=bundle,
                 bundle_times=times,
@@ -202,7 +208,7 @@ class CodeApi(RunsApi):
             return stored.repack(folder, is_whole=is_whole)
 
         with await asyncio.to_thread(pack) as packed:
-            bundle = await packed.sealed(self._seal)
+            bundle = await packed.sealed(self._session.blobs.seal)
             for job in code.jobs:
                 name = job.file or (job.call.path if job.call else "")
                 if name in stored.files and name not in bundle.names:
@@ -210,8 +216,10 @@ class CodeApi(RunsApi):
             if gone := [name for name in stored.files if name not in bundle.names]:
                 more = f" and {len(gone) - 3} more" if gone[3:] else ""
                 warn("old_code", f"the new code lacks {', '.join(gone[:3])}{more}", once=False)
-            await self._put_bundle(bundle)
-            return UseCode(bundle=bundle.digest, bundle_times=await self._times_of(bundle))
+            await self._session.blobs.put_bundle(bundle)
+            return UseCode(
+                bundle=bundle.digest, bundle_times=await self._session.blobs.times_of(bundle)
+            )
 
 
 def _note_unused_defaults(spec: PipelineSpec, values: Mapping[str, object]) -> None:

@@ -22,12 +22,14 @@ from titan.sdk.store_arguments import Fence, fence
 from titan.spec.durations import Duration, seconds_of
 
 if TYPE_CHECKING:
+    from titan.sdk.async_client import AsyncClient
     from titan.sdk.jobs.job import TitanJob
-    from titan.sdk.runs import RunsApi
     from titan.sdk.signals import Signal
 
 COMMIT_BYTES_MAX: Final = ENTRY_BYTES_MAX - ENTRY_MARGIN_BYTES
-Later = Callable[["RunsApi"], Awaitable[Command]]  # an effect that needs files to be there first
+Later = Callable[
+    ["AsyncClient"], Awaitable[Command]
+]  # an effect that needs files to be there first
 
 
 class Answer:
@@ -131,16 +133,16 @@ class Commit:
         """
         listed = as_list(jobs)
 
-        async def addition(client: RunsApi) -> Command:
-            return await client._addition(self._run, listed, detached=detached)
+        async def addition(client: AsyncClient) -> Command:
+            return await client._session.submitter.addition(self._run, listed, detached=detached)
 
         return self.add(addition)
 
     def publish_artifact(self, key: str, file: str | os.PathLike[str]) -> Answer:
         """Stores a file under a key. The file is uploaded before the commit."""
 
-        async def publication(client: RunsApi) -> Command:
-            return await client._publication(key, file)
+        async def publication(client: AsyncClient) -> Command:
+            return await client._session.artifacts.publication(key, file)
 
         return self.add(publication)
 
@@ -152,7 +154,7 @@ class Commit:
         """Acknowledges a signal from `wait_signal(ack=False)` atomically with the other writes."""
         return self.add(AckSignal(seq=signal.seq))
 
-    async def command(self, client: RunsApi, *, if_lock: Fence | None) -> CommitEffects | None:
+    async def command(self, client: AsyncClient, *, if_lock: Fence | None) -> CommitEffects | None:
         """Return all effects as one command, with everything it refers to in place; None when it is empty.
         Raises `LimitExceeded`."""
         if len(self._effects) > EFFECTS_PER_COMMIT_MAX:

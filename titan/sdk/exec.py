@@ -6,7 +6,7 @@ import contextlib
 import secrets
 from collections.abc import AsyncIterator
 from functools import partial
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from titan.api.jobs import JobView
 from titan.api.operations import Operations
@@ -14,9 +14,12 @@ from titan.errors import Conflict, NotFound, TitanError
 from titan.ids import AttemptId, RunId, new_run_id
 from titan.sdk.caller import owner
 from titan.sdk.exec_session import ExecSession, OnOutput
-from titan.sdk.views import ViewsApi
 from titan.wire.exec_stream import Exit
 from titan.wire.messages.exec import Exec
+
+if TYPE_CHECKING:
+    from titan.sdk.session import Session
+
 
 _CLEANUP_S: Final = 5.0
 
@@ -46,20 +49,23 @@ class ExecResult(NamedTuple):
         return self.stderr_bytes.decode(errors="replace")
 
 
-class ExecApi(ViewsApi):
+class JobCommands:
     """Commands in jobs."""
 
-    async def _started_job(self, job: JobView) -> JobView:
+    def __init__(self, session: Session) -> None:
+        self._session = session
+
+    async def started_job(self, job: JobView) -> JobView:
         """Return the job once it runs or has finished."""
         if job.live or job.ended_ms:
             return job
-        async for change in self.runs.watch(job.run):
+        async for change, _ in self._session.watch_run(job.run, jobs=True):
             job = next((one for one in change.jobs if one.id == job.id), job)
             if job.live or job.ended_ms:
                 break
         return job
 
-    async def _exec_session(self, job: JobView, *, rank: int = 0, **fields: Any) -> ExecSession:
+    async def open(self, job: JobView, *, rank: int = 0, **fields: Any) -> ExecSession:
         """Return a session beside the job's live attempt, or else in a reconstruction."""
         if not 0 <= rank < (job.nodes if job.live else 1):
             raise NotFound(f"job '{job.id}' has no running rank {rank}")
@@ -69,13 +75,13 @@ class ExecApi(ViewsApi):
             session=secrets.token_hex(16),
             attempt=AttemptId(job.live + rank),
             debug_run=RunId("") if job.live else new_run_id(),
-            who=self._who,
+            who=self._session.who,
             owner=owner(),
             **fields,
         )
-        return ExecSession(self._transport, request)
+        return ExecSession(self._session.transport, request)
 
-    async def _run_session(
+    async def run(
         self, session: ExecSession, stdin: AsyncIterator[bytes], on_output: OnOutput
     ) -> Exit:
         """Run the session. A debug run does not outlive it, and explains why it could not start."""
@@ -87,7 +93,7 @@ class ExecApi(ViewsApi):
                 await self._raise_start_failure(debug_run)
             if debug_run:
                 with contextlib.suppress(TitanError):
-                    write = partial(self._write, timeout_s=_CLEANUP_S)
+                    write = partial(self._session.write, timeout_s=_CLEANUP_S)
                     await Operations(write, by="").cancel(debug_run)
             raise
         if debug_run and not session.started.is_set():
@@ -96,8 +102,8 @@ class ExecApi(ViewsApi):
 
     async def _raise_start_failure(self, debug_run: RunId) -> None:
         try:
-            await self.runs.wait(debug_run, _CLEANUP_S)
-            job, *_ = await self.list_jobs(debug_run)
+            await self._session.wait_run(debug_run, _CLEANUP_S)
+            job, *_ = await self._session.jobs(debug_run)
         except TitanError:
             return
         raise Conflict(

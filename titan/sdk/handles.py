@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from titan.sdk.gates import Decided
     from titan.sdk.graph.node import Node
     from titan.sdk.jobs.job import TitanJob
+    from titan.sdk.names import GateName
     from titan.sdk.views import RunChange
 
 T = TypeVar("T")
@@ -64,7 +65,7 @@ class AsyncRunHandle(str):
 
     async def jobs(self) -> list[JobView]:
         """Returns the run's jobs in submission order."""
-        return await self._client.list_jobs(self.id)
+        return await self._client.jobs.list(self.id)
 
     async def logs(self, job: str | None = None) -> str | dict[str, str]:
         """Returns one job's log or, if no job is given, all logs by job id."""
@@ -83,11 +84,11 @@ class AsyncRunHandle(str):
 
     async def cancel(self) -> None:
         """Cancels every unfinished job."""
-        await self._client.cancel(self.id)
+        await self._client.runs.cancel(self.id)
 
     async def add(self, jobs: Iterable[TitanJob]) -> None:
         """Atomically adds jobs to the run, which must be active."""
-        await self._client.add_jobs(self.id, jobs)
+        await self._client._add_jobs(self.id, jobs)
 
     async def signal(self, name: str, payload: Any = None, *, job: str | None = None) -> int:
         """Sends a signal to the run or one of its jobs. See `client.runs.signal`."""
@@ -106,11 +107,11 @@ class AsyncRunHandle(str):
         """Yields the run and its jobs, then every change until the run finishes. Survives failovers."""
         return self._client.runs.watch(self.id)
 
-    async def approve(self, gate: object, **how: Any) -> Decided:
+    async def approve(self, gate: GateName, **how: Any) -> Decided:
         """Approves a gate in this run. See `client.gates.approve`."""
         return await self._client.gates.approve(gate, run=self.id, **how)
 
-    async def reject(self, gate: object, **how: Any) -> Decided:
+    async def reject(self, gate: GateName, **how: Any) -> Decided:
         """Rejects a gate in this run. See `client.gates.reject`."""
         return await self._client.gates.reject(gate, run=self.id, **how)
 

@@ -7,6 +7,7 @@ import contextlib
 import os
 from collections.abc import AsyncGenerator, AsyncIterator, Container
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -15,12 +16,14 @@ from titan.common.atomic_files import replacing
 from titan.errors import Conflict, LimitExceeded
 from titan.limits import METADATA_BYTES_MAX
 from titan.sdk.replaced_files import announce, mode_for
-from titan.sdk.views import ViewsApi
 from titan.spec.file_names import to_name
 from titan.spec.manifest import is_inside
 from titan.wire.attempt_details import CALL_FILES_ON_WORKER, ON_WORKER
 from titan.wire.messages import FetchLeftFiles
 from titan.wire.messages.left_files import LeftFile
+
+if TYPE_CHECKING:
+    from titan.sdk.session import Session
 
 
 def has_files_on_worker(job: JobView) -> bool:
@@ -29,10 +32,13 @@ def has_files_on_worker(job: JobView) -> bool:
     return finding[1:] == (ON_WORKER,) or finding[:1] == (CALL_FILES_ON_WORKER,)
 
 
-class LeftFilesApi(ViewsApi):
+class LeftFiles:
     """See the module."""
 
-    async def _left_listing(self, job: JobView) -> list[LeftFile]:
+    def __init__(self, session: Session) -> None:
+        self._session = session
+
+    async def left_listing(self, job: JobView) -> list[LeftFile]:
         """Raises `NotFound` if the files have expired."""
         asked = FetchLeftFiles(run=job.run, job=job.id, attempt=job.history[-1].attempt)
         listing = bytearray()
@@ -46,11 +52,11 @@ class LeftFilesApi(ViewsApi):
             raise Conflict("the worker lists a file outside the job's folder")
         return files
 
-    async def _download_left_files(
+    async def download_left_files(
         self, job: JobView, to: Path, *, only: Container[str] | None = None
     ) -> list[Path]:
         """Returns the paths written. Raises `NotFound` if the files have expired."""
-        files, attempt = await self._left_listing(job), job.history[-1].attempt
+        files, attempt = await self.left_listing(job), job.history[-1].attempt
         asked = FetchLeftFiles(run=job.run, job=job.id, attempt=attempt, is_content=True)
         wanted = (one.path for one in files if only is None or one.path in only)
         await announce(dict.fromkeys(to / to_name(path) for path in wanted))
@@ -65,7 +71,9 @@ class LeftFilesApi(ViewsApi):
 
     async def _left_pieces(self, asked: FetchLeftFiles) -> AsyncGenerator[bytes, None]:
         offset = 0
-        stream = self._transport.stream(lambda: msgspec.structs.replace(asked, offset=offset))
+        stream = self._session.transport.stream(
+            lambda: msgspec.structs.replace(asked, offset=offset)
+        )
         async with contextlib.aclosing(stream):
             async for piece in stream:
                 if isinstance(piece, bytes):

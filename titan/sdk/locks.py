@@ -11,7 +11,7 @@ import asyncio
 import contextlib
 import time
 from types import TracebackType
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from titan.api.coordination import (
     AcquireLock,
@@ -24,9 +24,12 @@ from titan.api.waits import Wait
 from titan.errors import Conflict, TimedOut, TitanError
 from titan.ids import new_claim_id
 from titan.limits import LOCK_WAIT_MS
-from titan.sdk.session import ClientCore
 from titan.sdk.store import ttl_ms_of
 from titan.spec.durations import Duration, seconds_of
+
+if TYPE_CHECKING:
+    from titan.sdk.session import Session
+
 
 _PARTS: Final = 3  # a hold and a place in a queue are renewed when a third of their time is over
 _RELEASE_TIMEOUT_S: Final = 5.0  # whoever gives up does not wait long; time does the rest
@@ -40,7 +43,7 @@ class AsyncLock:
 
     def __init__(
         self,
-        client: ClientCore,
+        session: Session,
         name: str,
         *,
         ttl_s: float,
@@ -50,7 +53,7 @@ class AsyncLock:
     ) -> None:
         self._name = name
         self._token = 0
-        self._client = client
+        self._session = session
         self._ttl_ms = ttl_ms_of(ttl_s)
         self._timeout_s = timeout
         self._slots = slots
@@ -104,7 +107,7 @@ class AsyncLock:
         sent_s = time.monotonic()
         command = RenewLock(name=self.name, claim=self._claim, ttl_ms=self._ttl_ms)
         try:
-            await self._client._write(command)
+            await self._session.write(command)
         except Conflict:
             self._until_s = 0.0
             raise
@@ -116,12 +119,12 @@ class AsyncLock:
         claim = self._forget_claim()
         if not claim:
             return False
-        return bool(await self._client._write(ReleaseLock(name=self.name, claim=claim)))
+        return bool(await self._session.write(ReleaseLock(name=self.name, claim=claim)))
 
     async def __aenter__(self) -> AsyncLock:
         if not await self.acquire(timeout=self._timeout_s):
             raise TimedOut(f"lock {self.name!r} was not free within {self._timeout_s} s")
-        self._keeper = self._client._cluster.beside(self._keep(), name=f"keep lock {self.name}")
+        self._keeper = self._session.beside(self._keep(), name=f"keep lock {self.name}")
         return self
 
     async def __aexit__(
@@ -144,15 +147,13 @@ class AsyncLock:
 
     async def _get(self, *, wait: bool, timeout: float | None) -> bool:
         """A task that has lent its slot renews the lock until it has that back."""
-        waiting = await self._client._waits.begin(Wait(lock=self.name), timeout)
+        waiting = await self._session.waits.begin(Wait(lock=self.name), timeout)
         try:
             async with waiting.lending():
                 got = await self._ask(wait=wait) or (wait and await self._wait_turn())
                 if got:
                     waiting.got_lock(self._claim)
-                    self._keeper = self._client._cluster.beside(
-                        self._keep(), name=f"keep lock {self.name}"
-                    )
+                    self._keeper = self._session.beside(self._keep(), name=f"keep lock {self.name}")
         finally:
             await self._stop_keeping()
         return got
@@ -168,7 +169,7 @@ class AsyncLock:
             slots=self._slots,
             data=self._data,
         )
-        token, _ = await self._client._write(command)
+        token, _ = await self._session.write(command)
         if not token:
             return False
         self._token, self._until_s = token, sent_s + self._ttl_ms / 1000
@@ -177,7 +178,7 @@ class AsyncLock:
     async def _wait_turn(self) -> bool:
         """Until the lock is ours. It is pushed; only the place in the queue is kept by asking."""
         query = GetClaim(name=self.name, claim=self._claim)
-        answers = self._client._follow(query, ClaimView | None)  # type: ignore[arg-type]
+        answers = self._session.follow(query, ClaimView | None)  # type: ignore[arg-type]
         async with contextlib.aclosing(answers):
             pushed = asyncio.ensure_future(anext(answers))
             try:
@@ -225,14 +226,14 @@ class AsyncLock:
     async def _let_go(self) -> None:
         """Release without a fuss: time does it too."""
         work = self._release_quietly(self._forget_claim())
-        await asyncio.shield(self._client._cluster.beside(work, name=f"let go of lock {self.name}"))
+        await asyncio.shield(self._session.beside(work, name=f"let go of lock {self.name}"))
 
     def _forget_claim(self) -> str:
         claim, self._claim, self._token, self._until_s = self._claim, "", 0, 0.0
-        self._client._waits.released_lock(claim)
+        self._session.waits.released_lock(claim)
         return claim
 
     async def _release_quietly(self, claim: str) -> None:
         command = ReleaseLock(name=self.name, claim=claim)
         with contextlib.suppress(TitanError):
-            await self._client._write(command, timeout_s=_RELEASE_TIMEOUT_S)
+            await self._session.write(command, timeout_s=_RELEASE_TIMEOUT_S)

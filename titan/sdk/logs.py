@@ -4,17 +4,21 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from contextlib import aclosing, suppress
-from typing import Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from titan.api.jobs import GetJobSpec, JobView, newest_attempt
 from titan.api.runs import RunView
 from titan.errors import NotFound, UserError
 from titan.ids import AttemptId
 from titan.limits import KIB
-from titan.sdk.views import RunChange, ViewsApi
+from titan.sdk.views import RunChange
 from titan.spec.model import JobSpec
 from titan.wire.log_streams import Splitter
 from titan.wire.messages import LogEnd, Message, ReadLog
+
+if TYPE_CHECKING:
+    from titan.sdk.session import Session
+
 
 _TAIL_BYTES: Final = 64 * KIB  # read for the last lines, and a KiB more for each
 _BEYOND: Final = 1 << 50  # the end of every log
@@ -60,19 +64,22 @@ class JobWatch:
                 return None
 
 
-class LogsApi(ViewsApi):
-    """Output of jobs. Bytes that are not UTF-8 are shown as U+FFFD in text; `log_bytes` has them."""
+class Logs:
+    """The output of jobs."""
 
-    async def _items_of(self, job: JobView) -> list[JobView] | None:
+    def __init__(self, session: Session) -> None:
+        self._session = session
+
+    async def items_of(self, job: JobView) -> list[JobView] | None:
         """The items so far of a foreach job, which never runs itself; None for any other job."""
         from titan.spec.conditions import is_foreach
 
         query = GetJobSpec(run=job.run, job=job.id)
-        if job.attempts or not is_foreach(await self._read(query, JobSpec)):
+        if job.attempts or not is_foreach(await self._session.read(query, JobSpec)):
             return None
-        return [one for one in await self.list_jobs(job.run) if one.group == job.id]
+        return [one for one in await self._session.jobs(job.run) if one.group == job.id]
 
-    async def _log_of(
+    async def read(
         self,
         job: JobView,
         *,
@@ -83,7 +90,7 @@ class LogsApi(ViewsApi):
     ) -> AsyncIterator[bytes]:
         if chosen := _of_rank(job, numbered_attempt(job, attempt), rank):
             if tail is None:
-                async for piece in self._attempt_log(job, chosen, follow=False, wanted=wanted):
+                async for piece in self.of_attempt(job, chosen, follow=False, wanted=wanted):
                     yield piece
             elif end := (await self._tail(job, chosen, tail, wanted=wanted))[1]:
                 yield end
@@ -94,49 +101,35 @@ class LogsApi(ViewsApi):
         """As `last_lines`, but reads the whole log only if its end has too few lines."""
         size = 0 if wanted and any(wanted) else await self._size_hint(job, attempt)
         if (offset := size - _TAIL_BYTES - count * KIB) > 0:
-            pieces = self._attempt_log(job, attempt, follow=False, offset=offset)
+            pieces = self.of_attempt(job, attempt, follow=False, offset=offset)
             start, end = await last_lines(pieces, count)
             if start:
                 return offset + start, end
-        return await last_lines(self._attempt_log(job, attempt, follow=False, wanted=wanted), count)
+        return await last_lines(self.of_attempt(job, attempt, follow=False, wanted=wanted), count)
 
     async def _size_hint(self, job: JobView, attempt: AttemptId) -> int:
         for record in job.history:
             if record.attempt == attempt:
                 return record.log_bytes
         request = ReadLog(run=job.run, job=job.id, attempt=attempt, offset=_BEYOND)
-        replies = [one async for one in self._transport.stream(lambda: request)]
+        replies = [one async for one in self._session.transport.stream(lambda: request)]
         return replies[-1].size if isinstance(replies[-1], LogEnd) else 0
 
-    async def log_streams(
-        self, job_id: object, run: object | None = None, *, follow: bool = False
-    ) -> AsyncIterator[tuple[str, bytes]]:
-        """Like `log_bytes`, but labels each chunk "stdout" or "stderr".
-
-        The streams are separate only for jobs started by `titan run` with one of them redirected. For
-        other jobs, everything is "stdout".
-        """
-        job = await self.get_job(str(job_id), run)
-        async for part in by_stream(self._marked(job, follow=follow)):
-            yield part
-
-    async def _marked(
-        self, job: JobView, *, follow: bool
-    ) -> AsyncIterator[tuple[AttemptId, bytes]]:
+    async def marked(self, job: JobView, *, follow: bool) -> AsyncIterator[tuple[AttemptId, bytes]]:
         if follow:
-            async for part in self._followed(job, marks=True):
+            async for part in self.follow(job, marks=True):
                 yield part
         elif newest := newest_attempt(job):
-            async for piece in self._attempt_log(job, newest, follow=False, marks=True):
+            async for piece in self.of_attempt(job, newest, follow=False, marks=True):
                 yield newest, piece
 
-    async def _whole_log(self, job: JobView, attempt: AttemptId, wanted: _Wanted) -> str:
+    async def text(self, job: JobView, attempt: AttemptId, wanted: _Wanted) -> str:
         if not attempt:
             return ""
-        pieces = self._attempt_log(job, attempt, follow=False, wanted=wanted)
+        pieces = self.of_attempt(job, attempt, follow=False, wanted=wanted)
         return b"".join([piece async for piece in pieces]).decode("utf-8", "replace")
 
-    async def _followed(
+    async def follow(
         self,
         begun: JobView,
         *,
@@ -157,7 +150,7 @@ class LogsApi(ViewsApi):
                     start = 0
                     if tail is not None and job is begun:
                         start, _ = await self._tail(job, chosen, tail)
-                    async for piece in self._attempt_log(
+                    async for piece in self.of_attempt(
                         job, chosen, follow=True, marks=marks, offset=start
                     ):
                         yield attempt, piece
@@ -168,10 +161,10 @@ class LogsApi(ViewsApi):
                 raise lost
 
     async def _next_attempt(self, job: JobView, told: AttemptId) -> JobView | None:
-        async with aclosing(self._watch_run(job.run, jobs=True)) as updates:
+        async with aclosing(self._session.watch_run(job.run, jobs=True)) as updates:
             return await JobWatch(updates, job.id).next_attempt(told)
 
-    async def _attempt_log(
+    async def of_attempt(
         self,
         job: JobView,
         attempt: AttemptId,
@@ -196,7 +189,7 @@ class LogsApi(ViewsApi):
                 marks=marks,
             )
 
-        async for piece in self._transport.stream(request):
+        async for piece in self._session.transport.stream(request):
             if isinstance(piece, bytes):
                 offset += len(piece)
                 yield piece

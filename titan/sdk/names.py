@@ -7,6 +7,16 @@ unchanged, and the request that uses it is refused.
 
 from __future__ import annotations
 
+__lazy_modules__ = [
+    "difflib",
+    "shlex",
+    "titan.api.calls",
+    "titan.api.gates",
+    "titan.api.namespaces",
+    "titan.api.services",
+    "titan.spec.gates",
+]
+
 import asyncio
 import difflib
 import enum
@@ -15,25 +25,30 @@ import shlex
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from titan.api.calls import CallView, GetCall
+from titan.api.gates import GateView, ListGates
 from titan.api.jobs import JobView
 from titan.api.names import SHORT_ID_CHARS, Candidate, MatchName, NameMatches
 from titan.api.namespaces import ListNamespaces, NamespaceView
 from titan.api.origins import date_words, given_words
 from titan.api.runs import RunView
+from titan.api.services import ListServices, ServiceView
 from titan.errors import Conflict, NotFound, TitanError, UserError
-from titan.ids import is_run_id, split_call_id, strip_v1_prefix
+from titan.ids import is_run_id, split_call_id
 from titan.limits import NAME_CANDIDATES_MAX
 from titan.spec.gates import gate_id
 
 if TYPE_CHECKING:
-    from titan.api.gates import GateView
-    from titan.sdk.async_client import AsyncClient
-    from titan.sdk.views import ViewsApi
+    from titan.sdk.graph.node import Node
+    from titan.sdk.session import Session
 
 _SHORT_ID: Final = re.compile(rf"(?=.{{{SHORT_ID_CHARS}}})(r-)?[0-9a-z]+")
+
+RunName: TypeAlias = str | RunView  # an ID or its end, a pipeline's name, a handle or a view
+JobName: TypeAlias = "str | JobView | Node[Any]"  # a text may be `RUN/JOB`
+GateName: TypeAlias = str | GateView
 
 
 class Pick(enum.Enum):
@@ -88,18 +103,18 @@ def is_settled(target: Target, *, may_be_run: bool) -> bool:
     return not may_be_run
 
 
-async def resolve_run(client: ViewsApi, text: str, *, pick: Pick = Pick.NEWEST) -> str:
+async def resolve_run(session: Session, text: str, *, pick: Pick = Pick.NEWEST) -> str:
     """The id of the run. Raises `Conflict` with the candidates if the text is ambiguous."""
     if not text or is_run_id(text):
         return text
-    if run := await _run_of_call(client, text):
+    if run := await _run_of_call(session, text):
         return run
-    found = await _matches(client, text)
-    return await _run_of(client, text, found, pick=pick) or text
+    found = await _matches(session, text)
+    return await _run_of(session, text, found, pick=pick) or text
 
 
 async def resolve(
-    client: ViewsApi, target: Target, *, pick: Pick = Pick.NEWEST, may_be_run: bool = False
+    session: Session, target: Target, *, pick: Pick = Pick.NEWEST, may_be_run: bool = False
 ) -> Target:
     """The target with the full id of its run. With `may_be_run`, a lone word may name a run instead.
 
@@ -108,62 +123,62 @@ async def resolve(
     if is_settled(target, may_be_run=may_be_run):
         return target
     if target.run:
-        run = await resolve_run(client, target.run, pick=pick)
+        run = await resolve_run(session, target.run, pick=pick)
         if run != target.run or is_run_id(run):
-            return Target(run, target.job and await _job_of(client, run, target.job))
+            return Target(run, target.job and await _job_of(session, run, target.job))
         if not (may_be_run and target.job):
             return target
     text = str(target)  # a pipeline's name may contain a slash
-    if run := await _run_of_call(client, text):
+    if run := await _run_of_call(session, text):
         return Target(run, "")
-    found = await _matches(client, text)
+    found = await _matches(session, text)
     if found.by_job:
         return target
-    run = await _run_of(client, text, found, pick=pick)
+    run = await _run_of(session, text, found, pick=pick)
     return Target(run, "") if run else target
 
 
-async def _run_of_call(client: ViewsApi, text: str) -> str:
+async def _run_of_call(session: Session, text: str) -> str:
     """Return the run in the ID of a detached call, or "". Raises `Expired` if its key was reused."""
     if (parts := split_call_id(text)) is None:
         return ""
     run, created_ms, job = parts
     if created_ms:
-        await client._read(GetCall(run=run, created_ms=created_ms), CallView)
+        await session.read(GetCall(run=run, created_ms=created_ms), CallView)
     return "" if job else run
 
 
-async def run_to_change(client: ViewsApi, job: str, *, pick: Pick) -> str:
+async def run_to_change(session: Session, job: str, *, pick: Pick) -> str:
     """Return the run for a job's name alone, or "" for the newest. Raises as `resolve_run`.
 
     A detached call's job has the name of its run, so that name means each of the task's calls alike.
     """
-    found = await _matches(client, job)
+    found = await _matches(session, job)
     calls = [one for one in found.by_job if one.name == job]
     if not calls or calls[0] is not found.by_job[0]:
         return ""
     return await _run_of(
-        client, job, NameMatches(by_id=[], by_pipeline=calls, by_job=[]), pick=pick
+        session, job, NameMatches(by_id=[], by_pipeline=calls, by_job=[]), pick=pick
     )
 
 
-async def active_runs_named(client: ViewsApi, name: str) -> list[str]:
+async def active_runs_named(session: Session, name: str) -> list[str]:
     """The ids of the unfinished runs of this pipeline."""
-    return [one.run for one in (await _matches(client, name)).by_pipeline if one.is_active]
+    return [one.run for one in (await _matches(session, name)).by_pipeline if one.is_active]
 
 
-async def runs_with_job(client: Any, name: str) -> list[Candidate]:
+async def runs_with_job(session: Session, name: str) -> list[Candidate]:
     """The latest runs that have this job, newest first."""
-    return (await _matches(client, name)).by_job
+    return (await _matches(session, name)).by_job
 
 
-async def _job_of(client: ViewsApi, run: str, text: str) -> str:
+async def _job_of(session: Session, run: str, text: str) -> str:
     """The text, unless the run has no such job but an item of that name: then the item's job."""
     try:
-        await client.get_job(text, run)
+        await session.job(text, run)
     except NotFound:
         with suppress(NotFound):
-            found = [job for job in await client.list_jobs(run) if job.item == text]
+            found = [job for job in await session.jobs(run) if job.item == text]
             if len(found) > 1:
                 lines = [f"{Target(run, job.id)}  {job.state}" for job in found]
                 raise _ambiguous(f"{text!r} is the item of several jobs", lines) from None
@@ -171,26 +186,29 @@ async def _job_of(client: ViewsApi, run: str, text: str) -> str:
     return text
 
 
-async def _run_elsewhere(client: ViewsApi, text: str) -> str:
+async def _run_elsewhere(session: Session, text: str) -> str:
     """The full id for a short one of another namespace, so that the refusal names that namespace."""
     if not _SHORT_ID.fullmatch(text):
         return ""
     with suppress(TitanError):  # a caller that is confined to its namespace
-        names = [one.name for one in await client._read(ListNamespaces(), list[NamespaceView])]
-        for name in (one for one in names if one != client.namespace):
-            found = await client._read(MatchName(text=text), NameMatches, namespace=name)
+        names = [one.name for one in await session.read(ListNamespaces(), list[NamespaceView])]
+        for name in (one for one in names if one != session.current_namespace):
+            found = await session.read(MatchName(text=text), NameMatches, namespace=name)
             if len(found.by_id) == 1:
                 return found.by_id[0].run
     return ""
 
 
-async def resolve_gate(client: AsyncClient, target: Target) -> Target:
+async def resolve_gate(session: Session, target: Target) -> Target:
     """`resolve` for an assistant's decision. A gate may also be named by the job that it follows."""
     if target.run:
-        return await resolve(client, target, pick=Pick.ACTIVE)
-    names = {target.job, strip_v1_prefix(target.job)}
-    names |= {gate_id(name) for name in names}
-    waiting = {gate.run: gate for gate in await client.gates.list() if gate.id in names}
+        return await resolve(session, target, pick=Pick.ACTIVE)
+    names = target.job, gate_id(target.job)
+    waiting = {
+        gate.run: gate
+        for gate in await session.read(ListGates(), list[GateView])
+        if gate.id in names
+    }
     if len(waiting) > 1:
         raise _ambiguous(
             f"gate {target.job!r} is pending in several runs",
@@ -199,9 +217,9 @@ async def resolve_gate(client: AsyncClient, target: Target) -> Target:
     return Target(next(iter(waiting), ""), target.job)
 
 
-async def service_run(client: AsyncClient, name: str) -> str:
+async def service_run(session: Session, name: str) -> str:
     """The run of the service to stop; "" for a deployed one, which its name alone identifies."""
-    found = await client.services.list(name)
+    found = await session.read(ListServices(name=name), list[ServiceView])
     if any(one.version for one in found):
         return ""
     runs = {one.run: Candidate(one.run, one.run_name, one.state, is_active=True) for one in found}
@@ -211,7 +229,7 @@ async def service_run(client: AsyncClient, name: str) -> str:
     return next(iter(runs), "")
 
 
-async def _run_of(client: ViewsApi, text: str, found: NameMatches, *, pick: Pick) -> str:
+async def _run_of(session: Session, text: str, found: NameMatches, *, pick: Pick) -> str:
     """The run that the text names by id or pipeline; "" if there is none."""
     if any(one.run == text for one in found.by_id):
         return text
@@ -222,17 +240,17 @@ async def _run_of(client: ViewsApi, text: str, found: NameMatches, *, pick: Pick
         named = [one for one in named if one.is_active] or named
     candidates = {one.run: one for one in (*found.by_id, *named)}
     if len(candidates) > 1:
-        lines = await asyncio.gather(*(_described(client, one) for one in candidates.values()))
+        lines = await asyncio.gather(*(_described(session, one) for one in candidates.values()))
         raise _ambiguous(
             f"{text!r} matches several runs", lines, pipeline=text if named[1:] else ""
         )
-    return next(iter(candidates), "") or await _run_elsewhere(client, text)
+    return next(iter(candidates), "") or await _run_elsewhere(session, text)
 
 
-async def _described(client: ViewsApi, one: Candidate) -> str:
+async def _described(session: Session, one: Candidate) -> str:
     """With what tells the runs of a pipeline apart: when they began, and their parameters."""
     try:
-        run = await client.runs.get(one.run)
+        run = await session.run(one.run)
     except TitanError:
         return _line(one)
     began = datetime.fromtimestamp(run.created_ms / 1000).astimezone()
@@ -253,8 +271,8 @@ def _ambiguous(what: str, lines: Sequence[str], *, pipeline: str = "") -> Confli
     return Conflict("\n".join((f"{what}:", *shown)), hint=hint, reason="ambiguous")
 
 
-async def _matches(client: ViewsApi, text: str) -> NameMatches:
-    return await client._read(MatchName(text=text), NameMatches)
+async def _matches(session: Session, text: str) -> NameMatches:
+    return await session.read(MatchName(text=text), NameMatches)
 
 
 def _of_gate(gate: GateView) -> Candidate:

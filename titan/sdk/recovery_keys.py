@@ -8,25 +8,44 @@ import os
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from titan.api.backups import (
+    SetRecoveryKey,
+)
 from titan.common.atomic_files import make_folder_durably, sync_file, sync_folder
-from titan.errors import AccessDenied, UserError
+from titan.common.polling import Poll
+from titan.errors import AccessDenied, TimedOut, UserError
 from titan.security import recovery
+from titan.wire.messages import CheckKeyring, KeyringChecked, KeyringStatus
 
 if TYPE_CHECKING:
-    from titan.sdk.async_client import AsyncClient
+    from titan.sdk.session import Session
 
+_POLL_S: Final = 0.1
 KEEP_A_COPY: Final = "a restore needs it, so keep a copy apart from the masters and the backups"
 
 
-async def ensure_recovery_key(client: AsyncClient) -> tuple[Path | None, bool]:
+async def keyring_status(session: Session) -> KeyringStatus:
+    return (await session.ask(CheckKeyring(), KeyringChecked)).status
+
+
+async def set_recovery_key(session: Session, public_key: str) -> None:
+    """Encrypt the key ring in backups for this X25519 key (hex), or for "" leave it out."""
+    await session.write(SetRecoveryKey(public_key=public_key))
+    poll = Poll(_POLL_S, timeout_s=session.transport.deadline_s)
+    while public_key and not (await keyring_status(session)).is_in_backups:
+        if not await poll.again():
+            raise TimedOut("the recovery key is set, but the leader has not used it yet")
+
+
+async def ensure_recovery_key(session: Session) -> tuple[Path | None, bool]:
     """Create a key unless there is one. Return its file, if this user has it, and whether it is new."""
-    if public := (await client.cluster.recovery_key.get()).recovery_key:
+    if public := (await keyring_status(session)).recovery_key:
         file = recovery.default_file(public)
         return file if await asyncio.to_thread(os.path.isfile, file) else None, False
-    return (await create_recovery_key(client, None))[1], True
+    return (await create_recovery_key(session, None))[1], True
 
 
-async def create_recovery_key(client: AsyncClient, output: Path | None) -> tuple[str, Path]:
+async def create_recovery_key(session: Session, output: Path | None) -> tuple[str, Path]:
     """Return the public half of the new key, and its file: `output`, or else the default one."""
     key = recovery.new_key()
     public = recovery.public_key(key)
@@ -34,7 +53,7 @@ async def create_recovery_key(client: AsyncClient, output: Path | None) -> tuple
     text = f"# Titan recovery key {public[:12]}\n{key}\n"
     await asyncio.to_thread(_save, target, text, is_default=output is None)
     try:
-        await client.set_recovery_key(public)
+        await set_recovery_key(session, public)
     except AccessDenied:
         await asyncio.to_thread(target.unlink)  # after any other error the key may be in use
         raise

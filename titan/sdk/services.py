@@ -1,81 +1,21 @@
-"""Stopping services, and the plan of a deploy: which services of a file start, and which keep running."""
+"""The plan of a deploy: which services of a file start, and which keep running."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from titan.api.services import (
     DeployServices,
-    ExitView,
-    ListExits,
-    ListServiceRevisions,
     ServiceChange,
-    ServiceRevision,
     ServiceStatus,
-    StopService,
 )
-from titan.common.polling import Poll
-from titan.errors import Conflict, UserError
-from titan.ids import JobId, RunId, strip_v1_prefix
-from titan.limits import STOP_UNCONFIRMED_MS
-from titan.sdk.runs import RunsApi
+from titan.errors import UserError
+from titan.ids import JobId, RunId
 from titan.spec.model import JobSpec
 from titan.spec.service import ReplicasSpec
-
-_EXIT_POLL_S: Final = 0.2
-
-
-class ServicesApi(RunsApi):
-    """Services of a client. A service is known by the id of its job."""
-
-    async def stop_service(self, job_id: str, run: object | None = None) -> str:
-        """Stops a service and everything it started, and waits for their exit. It is not restarted.
-
-        Without `run`, stops the deployed service and any pending replacement or, if none is deployed,
-        the service in the newest run that has it. Returns `"STOPPED: DAG-<id>"`, even if it had
-        already stopped. Raises `NotFound`.
-        """
-        await self._stop_all(await self._to_stop(job_id, run), run=run)
-        return f"STOPPED: DAG-{strip_v1_prefix(job_id)}"
-
-    async def _stop_all(self, stopped: list[tuple[RunId, JobId]], *, run: object | None) -> None:
-        for found, job in stopped:
-            await self._write(StopService(run=found, job=job))
-        names = tuple(job for _, job in stopped)
-        await self._await_exits(ListExits(names=names, run="" if run is None else stopped[0][0]))
-
-    async def _await_exits(self, query: ListExits) -> None:
-        """Wait until the workers have reported the exits, or are offline. Raises `Conflict`."""
-        left = await self._read(query, list[ExitView])
-        awaited = {one.attempt for one in left}
-        limit_ms = max((one.stop_ms for one in left), default=0) + STOP_UNCONFIRMED_MS
-        poll = Poll(_EXIT_POLL_S, timeout_s=limit_ms / 1000)
-        while left:
-            if not await poll.again():
-                why = f"worker {left[0].worker} has not reported the exit of {left[0].job}"
-                raise Conflict(f"the stop is recorded, but {why}", reason="stop_unconfirmed")
-            left = [
-                one for one in await self._read(query, list[ExitView]) if one.attempt in awaited
-            ]
-
-    async def _to_stop(self, name: str, run: object | None) -> list[tuple[RunId, JobId]]:
-        if run is None:
-            live = await self.services.list(name)
-            live = [view for view in live if view.name in (name, strip_v1_prefix(name))]
-            deployed = {view.version: (view.run, JobId(view.name)) for view in live if view.version}
-            if deployed:  # the candidate first, or it would take over
-                return [deployed[version] for version in sorted(deployed)]
-            if live:
-                return [(live[-1].run, JobId(live[-1].name))]
-        job = await self.get_job(name, run)
-        return [(job.run, job.id)]
-
-    async def service_history(self, name: str) -> list[ServiceRevision]:
-        """Returns the revisions of a service, newest first, as long as their runs are retained."""
-        return await self._read(ListServiceRevisions(name=name), list[ServiceRevision])
 
 
 class Plan(NamedTuple):

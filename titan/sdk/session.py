@@ -1,37 +1,78 @@
-"""Writes and reads: what every part of the client is made of."""
+"""`Session`: a client's connection to a cluster, with the reads and writes that all verbs are made of.
+
+What only some verbs need is in its parts, such as `session.blobs`, which load on first use.
+"""
 
 from __future__ import annotations
 
+__lazy_modules__ = [
+    "titan.api.commands",
+    "titan.api.paging",
+    "titan.api.steps",
+    "titan.sdk.artifacts",
+    "titan.sdk.blobs",
+    "titan.sdk.calls",
+    "titan.sdk.code",
+    "titan.sdk.exec",
+    "titan.sdk.hints",
+    "titan.sdk.logs",
+    "titan.sdk.outputs",
+    "titan.sdk.results",
+    "titan.sdk.runs",
+    "titan.sdk.transport.pool",
+    "titan.wire.refusals",
+]
+
+
+import asyncio
 import contextlib
 import os
-from collections.abc import AsyncGenerator, Iterable
+import time
+from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Mapping, Sequence
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, TypeVar, cast
+from weakref import WeakKeyDictionary
 
 import msgspec
 
 from titan.api.base import Command, Query
-from titan.api.commands import VERSION, encode_command
+from titan.api.commands import encode_command
+from titan.api.filters import state_named
+from titan.api.jobs import JobView, ListJobs, ResultView
 from titan.api.paging import rest_of
+from titan.api.runs import RunView
+from titan.api.states import JobState
 from titan.api.steps import RecordStep
+from titan.api.waits import Wait
 from titan.common.singletons import OverlappingCall
-from titan.errors import NotLeader, ProtocolError, ReplyTooLarge, UserError
-from titan.ids import DEFAULT_NAMESPACE, AttemptId, Digest
-from titan.limits import CLIENT_DEADLINE_S
+from titan.errors import NotLeader, ProtocolError, ReplyTooLarge, TimedOut, UserError
+from titan.ids import DEFAULT_NAMESPACE, AttemptId, Digest, JobId, RunId
+from titan.limits import BLOB_LEASE_MS_MIN, CALL_WAITS_MAX, CLIENT_DEADLINE_S, LIST_PAGE_MAX
 from titan.sdk import caller
-from titan.sdk.client_cluster import ClientCluster, _expect
+from titan.sdk.artifacts import ArtifactFiles
+from titan.sdk.blobs import Blobs
+from titan.sdk.calls import Calls
 from titan.sdk.cluster import Cluster
-from titan.sdk.noun_attributes import AsyncNouns
-from titan.sdk.task.context import attempt_id
-from titan.sdk.task.waiting import Waits
+from titan.sdk.code import RunCode
+from titan.sdk.exec import JobCommands
+from titan.sdk.hints import log_hint
+from titan.sdk.logs import Logs
+from titan.sdk.names import Pick, resolve_run
+from titan.sdk.outputs import Outputs
+from titan.sdk.results import Results
+from titan.sdk.runs import Submitter
 from titan.sdk.transport import omissions
 from titan.sdk.transport.discovery import first_masters
 from titan.sdk.transport.pool import TransportPool
 from titan.sdk.transport.retry import Transport
+from titan.sdk.views import RunChange
 from titan.spec.durations import Duration, seconds_of
-from titan.spec.versions import needed_version, since_of
+from titan.spec.versions import VERSION, needed_version, since_of
 from titan.wire.connection import Connection
 from titan.wire.floor import FLOOR
 from titan.wire.messages import (
+    BlobList,
+    BlobMissing,
     ClusterInfo,
     Follow,
     FollowUpdate,
@@ -39,8 +80,12 @@ from titan.wire.messages import (
     Message,
     Read,
     ReadDone,
+    RunUpdate,
+    WatchRun,
+    WhoAmI,
     Write,
     WriteDone,
+    YouAre,
     decode,
 )
 from titan.wire.object_transfer import ObjectTransfers
@@ -48,8 +93,9 @@ from titan.wire.refusals import refusal
 from titan.wire.session import ClientSession
 
 if TYPE_CHECKING:
-    from titan.sdk.async_client import AsyncClient
-
+    from titan.project.bundle import Bundle
+    from titan.sdk.open_runs.files import JobFiles
+    from titan.spec.model import BlobRef
 
 T = TypeVar("T")
 M = TypeVar("M", bound=Message)
@@ -60,14 +106,11 @@ def deadline_of(deadline: Duration | None) -> float:
     return CLIENT_DEADLINE_S if deadline is None else seconds_of(deadline, "deadline")
 
 
-class ClientCore(AsyncNouns):
-    """One client of a cluster: its session and its transport. Belongs to one event loop.
+class Session(Cluster):
+    """Belongs to one event loop. `TitanClient` describes the arguments.
 
-    `masters`: "host:port,host:port" or a list; by default from the environment (`transport/discovery.py`).
-    `deadline`: how long every call is retried through failovers. `who`: what it says of itself in the
-    audit, by default the program, the user and the machine.
-    Inside a task every write carries the id of the attempt that this process is just then, and is
-    refused once the attempt is superseded.
+    Inside a task, every write carries the ID of the running attempt, and is refused once that attempt is
+    superseded.
     """
 
     def __init__(
@@ -78,41 +121,89 @@ class ClientCore(AsyncNouns):
         who: str | None = None,
         namespace: str | None = None,
     ) -> None:
-        self._who = caller.who("sdk") if who is None else who
-        self._session, self._session_pid = ClientSession(), os.getpid()
-        self._transport = (TransportPool if OverlappingCall.count_max else Transport)(
+        super().__init__()
+        self.who = caller.who("sdk") if who is None else who
+        self._requests, self._pid = ClientSession(), os.getpid()
+        self.transport = (TransportPool if OverlappingCall.count_max else Transport)(
             first_masters(masters),
-            client_id=self._session.client,
+            client_id=self._requests.client,
             deadline_s=deadline_of(deadline),
             namespace=namespace,
         )
-        self._objects = ObjectTransfers()
-        self._cluster: Cluster = ClientCluster(cast("AsyncClient", self))
+        self.objects = ObjectTransfers()
+        self._user: tuple[object, str] | None = None  # with the credentials that it was asked for
+        self._held_reads = asyncio.Semaphore(CALL_WAITS_MAX)
+        self._stored: set[str] = set()  # bundles that this client has seen in the cluster
+        # The digests of bundle and times, and an event for the end of the first try to store them.
+        self._travelled: WeakKeyDictionary[object, tuple[Digest, Digest]] = WeakKeyDictionary()
+        self._travelling: WeakKeyDictionary[object, asyncio.Event] = WeakKeyDictionary()
+        self._uploads_checked_s = time.monotonic()
+
+    @cached_property
+    def blobs(self) -> Blobs:
+        return Blobs(self)
+
+    @cached_property
+    def logs(self) -> Logs:
+        return Logs(self)
+
+    @cached_property
+    def artifacts(self) -> ArtifactFiles:
+        return ArtifactFiles(self)
+
+    @cached_property
+    def outputs(self) -> Outputs:
+        return Outputs(self)
+
+    @cached_property
+    def results(self) -> Results:
+        return Results(self)
+
+    @cached_property
+    def submitter(self) -> Submitter:
+        return Submitter(self)
+
+    @cached_property
+    def code(self) -> RunCode:
+        return RunCode(self)
+
+    @cached_property
+    def calls(self) -> Calls:
+        return Calls(self)
+
+    @cached_property
+    def exec(self) -> JobCommands:
+        return JobCommands(self)
+
+    # --- the caller -------------------------------------------------------------------------------
 
     @property
-    def _waits(self) -> Waits:
-        return self._cluster.waits
+    def current_namespace(self) -> str:
+        """As `namespace`, but a user's default is known only once the session has connected."""
+        return self.transport.namespace or DEFAULT_NAMESPACE
 
     @property
-    def _attempt(self) -> AttemptId:
-        """Return this process's current attempt. A function's process runs one after another."""
-        return AttemptId(attempt_id(os.environ))
+    def is_connected(self) -> bool:
+        return self.transport.known_version > 0
 
-    @property
-    def namespace(self) -> str:
-        """The client's namespace."""
-        return self._transport.namespace or DEFAULT_NAMESPACE
+    async def version(self) -> int:
+        return await self.transport.cluster_version()
 
-    @property
-    def is_safe(self) -> bool:
-        """Whether the cluster is secure. An insecure cluster does not verify callers' names."""
-        return self._transport.is_safe
+    async def namespace(self) -> str:
+        await self.version()  # a master tells the user's default namespace
+        return self.current_namespace
 
-    async def close(self) -> None:
-        """Closes the connection and stops background tasks."""
-        await self._cluster.aclose()
+    async def user(self) -> str | None:
+        if not self.transport.is_safe:
+            return None
+        credentials = self.attempt, self.transport._tls
+        if self._user is None or self._user[0] != credentials:
+            self._user = credentials, (await self.ask(WhoAmI(), YouAre)).name
+        return self._user[1]
 
-    async def _write(
+    # --- requests ---------------------------------------------------------------------------------
+
+    async def write(
         self,
         command: Command,
         *,
@@ -125,27 +216,27 @@ class ClientCore(AsyncNouns):
         `attempt` is whose effect it is, if not that of the task which this process is.
         `needs`: see `Write`.
         """
-        if self._session_pid != os.getpid():  # A server has forked, and its workers number alike.
-            self._session, self._session_pid = ClientSession(), os.getpid()
+        if self._pid != os.getpid():  # A server has forked, and its workers number alike.
+            self._requests, self._pid = ClientSession(), os.getpid()
         payload = encode_command(command)
-        fenced_by = self._attempt if attempt is None else attempt
+        fenced_by = self.attempt if attempt is None else attempt
         trace = caller.trace()
-        async with self._session.request() as number:
+        async with self._requests.request() as number:
 
             async def ask(connection: Connection, left_s: float) -> WriteDone:
                 write = Write(
-                    client=self._session.client,
+                    client=self._requests.client,
                     request=number,
-                    floor=self._session.floor,
+                    floor=self._requests.floor,
                     command=payload,
                     attempt=fenced_by,
-                    who="" if fenced_by else self._who,
+                    who="" if fenced_by else self.who,
                     trace=trace,
                     needs=needs,
                 )
                 reply = await connection.call(
-                    self._transport.scoped(write),
-                    timeout_s=self._transport.try_s(left_s),
+                    self.transport.scoped(write),
+                    timeout_s=self.transport.try_s(left_s),
                 )
                 done = _expect(reply, WriteDone)
                 if done.rejected == "stale_epoch":  # that leader's term is over
@@ -154,9 +245,9 @@ class ClientCore(AsyncNouns):
 
             try:
                 if isinstance(command, RecordStep):
-                    done = await self._transport.record(ask, timeout_s=timeout_s)
+                    done = await self.transport.record(ask, timeout_s=timeout_s)
                 else:
-                    done = await self._transport.retry(ask, timeout_s=timeout_s, changes=True)
+                    done = await self.transport.retry(ask, timeout_s=timeout_s, changes=True)
             except UserError as error:
                 if type(error) is UserError:  # as for a command that the master cannot decode
                     await self._refuse_old_masters(needed_version(command))
@@ -166,8 +257,18 @@ class ClientCore(AsyncNouns):
             raise refused
         return done.value
 
-    async def _read(self, query: Query, answer: type[T], *, namespace: str = "") -> T:
-        """Ask one question, linearizable; `answer` is the type of the view. "": its own namespace."""
+    async def read(
+        self,
+        query: Query,
+        answer: type[T],
+        *,
+        stale: bool = False,
+        wait_s: float = 0,
+        namespace: str = "",
+    ) -> T:
+        """`answer` is the type of the view. Without `namespace`, the session's own is read."""
+        if stale or wait_s:
+            return await self._read_held(query, answer, stale=stale, wait_s=wait_s)
         rows: list[Any] = []
         while True:
             asked = Read(
@@ -177,7 +278,7 @@ class ClientCore(AsyncNouns):
                 namespace=namespace,
             )
             try:
-                done = _expect(await self._transport.call(asked), ReadDone)
+                done = _expect(await self.transport.call(asked), ReadDone)
             except ReplyTooLarge:
                 done = await self._read_chunked(asked)
             except UserError as error:
@@ -192,6 +293,29 @@ class ClientCore(AsyncNouns):
             rows += value  # callers take a short page for the last, so it is completed here
             query = rest_of(query, value)
 
+    async def read_all(self, query: Query, row: type[T], *, limit: int | None = None) -> list[T]:
+        """Return the rows of a paged query, over as many pages as it takes."""
+        assert query.cursor is not None
+        rows: list[T] = []
+        position: dict[str, str | int] = {}
+        while size := min(
+            LIST_PAGE_MAX, LIST_PAGE_MAX if limit is None else max(limit - len(rows), 0)
+        ):
+            asked = msgspec.structs.replace(query, limit=size, **position)
+            rows += (page := await self.read(asked, list[row]))  # type: ignore[valid-type]
+            if len(page) < size:
+                break
+            position = {query.cursor.field: query.cursor.of(page[-1])}
+        return rows
+
+    async def _read_held(self, query: Query, answer: type[T], *, stale: bool, wait_s: float) -> T:
+        asked = Read(query=msgspec.msgpack.encode(query), stale=stale, knows=VERSION)
+        async with self._held_reads if wait_s else contextlib.nullcontext():
+            reply = await self.transport.call(
+                asked, timeout_s=self.transport.deadline_s + wait_s, slow_s=wait_s
+            )
+        return msgspec.msgpack.decode(_expect(reply, ReadDone).value, type=answer)
+
     async def _read_chunked(self, asked: Read) -> ReadDone:
         chunks: list[bytes] = []
 
@@ -199,12 +323,12 @@ class ClientCore(AsyncNouns):
             chunks.clear()  # after a failover the reply starts again
             return msgspec.structs.replace(asked, chunked=True)
 
-        async with contextlib.aclosing(self._transport.stream(request)) as pieces:
+        async with contextlib.aclosing(self.transport.stream(request)) as pieces:
             while isinstance(piece := await anext(pieces), bytes):
                 chunks.append(piece)
         return msgspec.structs.replace(_expect(piece, ReadDone), value=b"".join(chunks))
 
-    async def _follow(self, query: Query, answer: type[T]) -> AsyncGenerator[T, None]:
+    async def follow(self, query: Query, answer: type[T]) -> AsyncGenerator[T, None]:
         """Yield a query's answer now and whenever it changes, through failovers and without end.
 
         `answer` is the type of the view. Quick changes may be told as one; what it was before is
@@ -212,7 +336,7 @@ class ClientCore(AsyncNouns):
         """
         request = Follow(query=msgspec.msgpack.encode(query))
         told, last = -1, b""
-        pieces = self._transport.stream(lambda: request)
+        pieces = self.transport.stream(lambda: request)
         async with contextlib.aclosing(pieces):
             async for piece in pieces:
                 update = decode(piece) if isinstance(piece, bytes) else piece
@@ -222,19 +346,138 @@ class ClientCore(AsyncNouns):
                     told, last = update.index, update.value
                     yield msgspec.msgpack.decode(update.value, type=answer)
 
-    async def _ask(self, message: Message, answer: type[M], *, slow_s: float = 0) -> M:
+    async def ask(self, message: Message, answer: type[M], *, slow_s: float = 0) -> M:
         # Checked first: a master closes the connection on a message that it does not know.
         await self._refuse_old_masters(since_of(type(message)))
-        return _expect(await self._transport.call(message, slow_s=slow_s), answer)
+        return _expect(await self.transport.call(message, slow_s=slow_s), answer)
 
     async def _refuse_old_masters(self, needed: int) -> None:
         """Raise `UserError` if the release of a master is older than cluster version `needed`."""
-        if needed <= max(FLOOR.version, self._transport.known_version):
+        if needed <= max(FLOOR.version, self.transport.known_version):
             return
-        for master in _expect(await self._transport.call(GetCluster()), ClusterInfo).masters:
+        for master in _expect(await self.transport.call(GetCluster()), ClusterInfo).masters:
             if master.role != "down" and master.version < needed and not master.holds_version:
                 raise UserError(
                     f"the master {master.address} is too old for this request: it supports cluster "
                     f"version {master.version}, and the request needs version {needed}",
                     hint="upgrade all masters",
                 ) from None
+
+    async def watch(self, request: WatchRun) -> AsyncGenerator[RunUpdate, None]:
+        async with contextlib.aclosing(self.transport.stream(lambda: request)) as pieces:
+            async for piece in pieces:
+                update = decode(piece) if isinstance(piece, bytes) else None
+                if not isinstance(update, RunUpdate):
+                    return
+                yield update
+
+    # --- runs and jobs ----------------------------------------------------------------------------
+
+    async def run_named(self, run: Any, pick: Pick) -> Any:
+        """Resolve a short ID or a pipeline's name. A full ID costs no request."""
+        if isinstance(run, RunView):
+            return run.id
+        return await resolve_run(self, run, pick=pick) if isinstance(run, str) else run
+
+    async def existing_run(self, run: Any, pick: Pick) -> Any:
+        """As `run_named`, for a filter that would match nothing. Raises `NotFound`."""
+        return run and (await self.run(await self.run_named(run, pick))).id
+
+    async def jobs(self, run: object, *, state: str = "") -> list[JobView]:
+        """Return the run's jobs in submission order."""
+        query = ListJobs(run=RunId(str(run)), state=state_named(state, JobState))
+        return await self.read_all(query, JobView)
+
+    async def watch_run(
+        self,
+        run: object,
+        *,
+        jobs: bool,
+        only: tuple[JobId, ...] | None = None,
+        finished: bool = False,
+    ) -> AsyncGenerator[tuple[RunChange, list[ResultView]], None]:
+        """Like `runs.watch`, with the results of all `finished` jobs."""
+        request = WatchRun(run=RunId(str(run)), jobs=jobs, only=only, finished=finished)
+        async with contextlib.aclosing(self.changes(request)) as changes:
+            async for view, fresh, results in changes:
+                yield RunChange(view, fresh), results
+
+    async def wait_run(self, run: str, timeout_s: float | None) -> str:
+        """Return the run's final state. Raises `TimedOut`."""
+        try:
+            waiting = await self.waits.begin(Wait(run=RunId(run)), timeout_s)
+            updates = self.watch_run(run, jobs=False, only=())
+            async with waiting.lending(), contextlib.aclosing(updates):
+                async for change, _ in updates:
+                    if change.run.over:
+                        log_hint(change.run)
+                        return change.run.state
+                    waiting.has_looked()
+                return (await self.run(run)).state
+        except TimeoutError:
+            raise TimedOut(
+                f"run {run} has not finished after {timeout_s} s; it continues"
+            ) from None
+
+    # --- files ------------------------------------------------------------------------------------
+
+    async def put(self, blobs: Mapping[Digest, bytes]) -> None:
+        await self.blobs.put_all(blobs)
+
+    async def put_project(self, bundle: Bundle) -> tuple[Digest, Digest]:
+        self._forget_old_uploads()
+        if bundle in self._travelling:
+            await self._travelling[bundle].wait()  # only for the first: time-outs must not add up
+        if (known := self._travelled.get(bundle)) is not None:
+            return known
+        tried = self._travelling.setdefault(bundle, asyncio.Event())
+        try:
+            whole = await bundle.sealed(self.blobs.seal)
+            digests = whole.digest, await self.blobs.times_of(whole)
+            if not self._stored.issuperset(digests):
+                await self.blobs.put_bundle(whole)
+                self._stored.update(digests)
+        finally:
+            tried.set()
+        self._travelled[bundle] = digests
+        return digests
+
+    def _forget_old_uploads(self) -> None:
+        """A server may outlive all runs that hold its project, so it renews the project's lease."""
+        if time.monotonic() - self._uploads_checked_s > BLOB_LEASE_MS_MIN / 1000 / 2:
+            self._uploads_checked_s = time.monotonic()
+            self._stored.clear()
+            self._travelled.clear()
+
+    async def renew(self, digests: tuple[Digest, ...]) -> Sequence[Digest]:
+        reply = await self.transport.call(BlobMissing(digests=digests))
+        return _expect(reply, BlobList).digests
+
+    async def fetch(self, digest: Digest) -> bytes:
+        return await self.blobs.fetch(digest)
+
+    async def fetch_value(self, blob: BlobRef) -> bytearray:
+        return await self.blobs.fetch_value(blob)
+
+    def log(self, job: JobView, attempt: AttemptId, *, offset: int) -> AsyncIterator[bytes]:
+        return self.logs.of_attempt(job, attempt, follow=False, offset=offset, marks=True)
+
+    def files(self) -> JobFiles:
+        return self.artifacts
+
+    async def start_over(self) -> None:
+        """The next attempt may have no right to the projects that this one has uploaded."""
+        await super().start_over()
+        self._stored.clear()
+        self._travelled.clear()
+
+    async def aclose(self) -> None:
+        await super().aclose()
+        await self.transport.close()
+        self.objects.close()
+
+
+def _expect(reply: Message, kind: type[M]) -> M:
+    if not isinstance(reply, kind):
+        raise ProtocolError(f"expected {kind.__name__}, got {type(reply).__name__}")
+    return reply

@@ -1,7 +1,7 @@
 """What the client for code without asyncio does in another way than the asyncio one, written by hand.
 
-Everything else of it is in `sync_client.py` and `nouns/sync_verbs.py`, which `tools/generate_sync.py`
-writes. Every call is handed over to one asyncio object, which lives in the event loop of a background
+Everything else of it is in `sync_client.py`, which `tools/generate_sync.py` writes, and in `nouns`.
+Every call is handed over to one asyncio object, which lives in the event loop of a background
 thread (`transport/thread_loop.py`). What talks to the network is imported when the first client is made.
 """
 
@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, cast
 from titan.common.singletons import fork_safe_lock
 from titan.errors import NotFound
 from titan.sdk.graph.node import as_argument
-from titan.sdk.noun_attributes import Nouns
+from titan.sdk.nouns import Blocking, Nouns
 from titan.sdk.runtime import default_client, runtime
 from titan.sdk.task.context import Identity, TaskFacts, is_service, shared_by
 from titan.sdk.task.step_keys import split_key
@@ -28,8 +28,8 @@ if TYPE_CHECKING:
     from titan.sdk.async_client import AsyncClient
     from titan.sdk.futures.future import TaskFuture
     from titan.sdk.graph.node import Node
+    from titan.sdk.jobs.job import TitanJob
     from titan.sdk.locks import AsyncLock
-    from titan.sdk.names import Pick
     from titan.sdk.sync_client import RunHandle, TitanClient
     from titan.sdk.task.approvals import Approval
     from titan.sdk.task.async_context import AsyncTaskContext
@@ -42,7 +42,7 @@ T = TypeVar("T")
 _CREATING = fork_safe_lock()
 
 
-class ClientBase(Nouns):
+class ClientBase(Nouns[Blocking]):
     """A thread-safe client for a Titan cluster.
 
         with TitanClient() as client:
@@ -112,8 +112,11 @@ class ClientBase(Nouns):
         """The items of `source`. It holds this client, which would close itself when nobody does."""
         yield from self._thread_loop.iterate(source)
 
-    def _run_named(self, run: Any, pick: Pick) -> Any:
-        return self._call(self._there()._run_named(run, pick))
+    def _noun(self, kind: Any) -> Any:
+        return kind(self._client, self._client._session, blocking=self)
+
+    def _add_jobs(self, run: str, jobs: Iterable[TitanJob]) -> None:
+        self._call(self._there()._add_jobs(run, jobs))
 
     def future(self, call_id: str, /) -> TaskFuture[Any]:
         """Returns the future of the call with this `TaskFuture.id`, also if its run is archived.
@@ -146,19 +149,6 @@ def _close(thread_loop: ThreadLoop, client: AsyncClient, pid: int) -> None:
     if os.getpid() != pid:
         return  # the thread belongs to the parent
     thread_loop.close(client.close())
-
-
-class NounBase:
-    """The verbs of one noun, which hand their calls to the asyncio client."""
-
-    def __init__(self, client: TitanClient) -> None:
-        self._client = client
-
-    def _call(self, work: Coroutine[Any, Any, T]) -> T:
-        return self._client._call(work)
-
-    def _iterate(self, source: AsyncIterator[T]) -> Iterator[T]:
-        return self._client._iterate(source)
 
 
 class LockBase:
@@ -356,7 +346,7 @@ class CallHandle(Generic[T]):
 
     def status(self) -> str:
         """Returns the call's current state."""
-        return self.run._client.get_job(self.node.id, self.id).state
+        return self.run._client.jobs.get(self.id, self.node.id).state
 
     def done(self) -> bool:
         """Returns whether the call has finished, successfully or not."""
@@ -371,11 +361,12 @@ class CallHandle(Generic[T]):
         from titan.spec.durations import seconds_of
 
         client = self.run._client
-        return client._call(client._there()._wait_call(self.id, self.node.id, seconds_of(timeout)))
+        results = client._there()._session.results
+        return client._call(results.end_of(self.id, self.node.id, seconds_of(timeout))).state
 
     def cancel(self) -> None:
         """Cancels the call."""
-        self.run._client.cancel(self.node.id, self.id)
+        self.run._client.jobs.cancel(self.id, self.node.id)
 
     def logs(self) -> str:
         """Returns the call's log."""

@@ -14,22 +14,17 @@ from titan.sdk.sync_base import CallHandle, ClientBase, LockBase, TaskBase
 
 if TYPE_CHECKING:
     import os
-    from collections.abc import Iterable, Iterator, Mapping, Sequence
+    from collections.abc import Iterable, Iterator, Mapping
     from contextlib import AbstractContextManager
-    from datetime import datetime, timedelta
-    from pathlib import Path
     from types import TracebackType
     from typing import Any, Self
 
     from titan.api.attention import Attention
-    from titan.api.cluster import OrderView, Retention
-    from titan.api.environments import EnvironmentList
+    from titan.api.cluster import OrderView
     from titan.api.fleet import FleetStatus
     from titan.api.gates import GateView
     from titan.api.jobs import JobView
-    from titan.api.retention import PipelineRetention
-    from titan.api.security import OwnedView, TrustView
-    from titan.api.services import ServiceRevision
+    from titan.api.security import TrustView
     from titan.api.sign_in import Me
     from titan.api.usage import UsageReport
     from titan.common.moments import Moment
@@ -43,6 +38,7 @@ if TYPE_CHECKING:
     from titan.sdk.graph.task import Task
     from titan.sdk.graph.values import ValueRef
     from titan.sdk.jobs.job import TitanJob
+    from titan.sdk.names import GateName
     from titan.sdk.signals import Signal
     from titan.sdk.store_arguments import Fence
     from titan.sdk.views import RunChange
@@ -86,7 +82,7 @@ class RunHandle(str):
 
     def jobs(self) -> list[JobView]:
         """Returns the run's jobs in submission order."""
-        return self._client.list_jobs(self.id)
+        return self._client.jobs.list(self.id)
 
     def logs(self, job: str | None = None) -> str | dict[str, str]:
         """Returns one job's log or, if no job is given, all logs by job id."""
@@ -105,11 +101,11 @@ class RunHandle(str):
 
     def cancel(self) -> None:
         """Cancels every unfinished job."""
-        self._client.cancel(self.id)
+        self._client.runs.cancel(self.id)
 
     def add(self, jobs: Iterable[TitanJob]) -> None:
         """Atomically adds jobs to the run, which must be active."""
-        self._client.add_jobs(self.id, jobs)
+        self._client._add_jobs(self.id, jobs)
 
     def signal(self, name: str, payload: Any = None, *, job: str | None = None) -> int:
         """Sends a signal to the run or one of its jobs. See `client.runs.signal`."""
@@ -126,11 +122,11 @@ class RunHandle(str):
         """Yields the run and its jobs, then every change until the run finishes. Survives failovers."""
         return self._client.runs.watch(self.id)
 
-    def approve(self, gate: object, **how: Any) -> Decided:
+    def approve(self, gate: GateName, **how: Any) -> Decided:
         """Approves a gate in this run. See `client.gates.approve`."""
         return self._client.gates.approve(gate, run=self.id, **how)
 
-    def reject(self, gate: object, **how: Any) -> Decided:
+    def reject(self, gate: GateName, **how: Any) -> Decided:
         """Rejects a gate in this run. See `client.gates.reject`."""
         return self._client.gates.reject(gate, run=self.id, **how)
 
@@ -332,61 +328,20 @@ class TitanClient(ClientBase):
     id or a handle.
     """
 
-    # --- storage.py -------------------------------------------------------------------------------
+    @property
+    def namespace(self) -> str:
+        """The client's namespace."""
+        return self._there().namespace
 
-    def set_storage_budget(
-        self, name: str = "*", *, memory: int | str | None = None, disk: int | str | None = None
-    ) -> None:
-        """Sets the budgets of the namespace `name`, or of the cluster. Each is a number of bytes, a size
-        such as `"2GiB"`, or `"default"`; None leaves it unchanged. Raises `UserError`."""
-        self._call(self._there().set_storage_budget(name, memory=memory, disk=disk))
+    @property
+    def is_safe(self) -> bool:
+        """Whether the cluster is secure. An insecure cluster does not verify callers' names."""
+        return self._there().is_safe
 
-    def list_pipeline_retention(self) -> list[PipelineRetention]:
-        """Returns the pipelines of the namespace that have their own retention limits."""
-        return self._call(self._there().list_pipeline_retention())
-
-    def set_pipeline_retention(
-        self,
-        name: str,
-        *,
-        runs: int | None = None,
-        keep_s: float | None = None,
-        size: int | str | None = None,
-        completed_s: float | None = None,
-    ) -> None:
-        """Limits the finished runs of a pipeline. None leaves a limit unchanged, and 0 removes it.
-
-        - `runs`: how many of the newest runs to keep.
-        - `keep_s`: seconds to keep a run, which may be longer than the cluster keeps others.
-        - `size`: the total size of their files, in bytes or as a size such as `"50GB"`.
-        - `completed_s`: seconds after which completed runs are deleted, while the others stay.
-        """
-        self._call(
-            self._there().set_pipeline_retention(
-                name, runs=runs, keep_s=keep_s, size=size, completed_s=completed_s
-            )
-        )
-
-    # --- schedules.py -----------------------------------------------------------------------------
-
-    def backfill_schedule(self, name: str, start: datetime, end: datetime) -> None:
-        """Backfills the scheduled times in `[start, end)`, oldest first, four runs at a time.
-
-        Times without a time zone are UTC. Raises `NotFound`, or `Conflict` if a backfill is in
-        progress.
-        """
-        self._call(self._there().backfill_schedule(name, start, end))
-
-    # --- pipelines.py -----------------------------------------------------------------------------
-
-    def delete_saved_dag(self, name: str, version: int | None = None) -> int:
-        """Deletes a saved pipeline or one version of it. Its runs continue.
-
-        Returns the number of versions deleted.
-        """
-        return self._call(self._there().delete_saved_dag(name, version))
-
-    # --- calls.py ---------------------------------------------------------------------------------
+    @property
+    def bytes_uploaded(self) -> int:
+        """How many bytes of files and values this client has sent. What the cluster had is not sent."""
+        return self._there().bytes_uploaded
 
     def submit(self, task: Task[P, R], /, *args: P.args, **kwargs: P.kwargs) -> CallHandle[R]:
         """Submits one call of a task as a new run and returns its handle.
@@ -396,6 +351,33 @@ class TitanClient(ClientBase):
         """
         made = self._call(self._there().submit(task, *args, **kwargs))
         return CallHandle(RunHandle(self, made.id), made.node)
+
+    def submit_pipeline(
+        self,
+        graph: Pipeline,
+        *,
+        labels: Mapping[str, str] | None = None,
+        budget: Budget | None = None,
+        no_cache: bool = False,
+        idempotency_key: str | None = None,
+        date: Day | None = None,
+    ) -> RunHandle:
+        """Submits a `Pipeline` and returns the run's handle.
+
+        Inside a task, the jobs join that task's run, and none of the options is allowed. See
+        `runs.submit` for them.
+        """
+        made = self._call(
+            self._there().submit_pipeline(
+                graph,
+                labels=labels,
+                budget=budget,
+                no_cache=no_cache,
+                idempotency_key=idempotency_key,
+                date=date,
+            )
+        )
+        return RunHandle(self, made.id, made._nodes)
 
     def map(
         self,
@@ -445,176 +427,6 @@ class TitanClient(ClientBase):
         """
         return self._iterate(self._there().stream(run, node, timeout))
 
-    def submit_pipeline(
-        self,
-        graph: Pipeline,
-        *,
-        labels: Mapping[str, str] | None = None,
-        budget: Budget | None = None,
-        no_cache: bool = False,
-        idempotency_key: str | None = None,
-        date: Day | None = None,
-    ) -> RunHandle:
-        """Submits a `Pipeline` and returns the run's handle.
-
-        Inside a task, the jobs join that task's run, and none of the options is allowed. See
-        `runs.submit` for them.
-        """
-        made = self._call(
-            self._there().submit_pipeline(
-                graph,
-                labels=labels,
-                budget=budget,
-                no_cache=no_cache,
-                idempotency_key=idempotency_key,
-                date=date,
-            )
-        )
-        return RunHandle(self, made.id, made._nodes)
-
-    # --- services.py ------------------------------------------------------------------------------
-
-    def stop_service(self, job_id: str, run: object | None = None) -> str:
-        """Stops a service and everything it started, and waits for their exit. It is not restarted.
-
-        Without `run`, stops the deployed service and any pending replacement or, if none is deployed,
-        the service in the newest run that has it. Returns `"STOPPED: DAG-<id>"`, even if it had
-        already stopped. Raises `NotFound`.
-        """
-        return self._call(self._there().stop_service(job_id, run))
-
-    def service_history(self, name: str) -> list[ServiceRevision]:
-        """Returns the revisions of a service, newest first, as long as their runs are retained."""
-        return self._call(self._there().service_history(name))
-
-    # --- mutations.py -----------------------------------------------------------------------------
-
-    def set_priority(self, run: object, job: str, priority: int) -> int:
-        """Sets the priority of a job that has not started; higher runs first. See `jobs.set`."""
-        return self._call(self._there().set_priority(run, job, priority))
-
-    def set_requirement(self, run: object, job: str, requirement: str | Iterable[str]) -> int:
-        """Sets the worker tags of a job that has not started. See `jobs.set`."""
-        return self._call(self._there().set_requirement(run, job, requirement))
-
-    def set_resources(self, run: object, job: str, resources: Mapping[str, float]) -> int:
-        """Sets the resource request of a job that has not started. See `jobs.set`."""
-        return self._call(self._there().set_resources(run, job, resources))
-
-    def set_parents(self, run: object, job: str, parents: Iterable[str]) -> int:
-        """Sets the dependencies of a job that has not started. See `jobs.set`."""
-        return self._call(self._there().set_parents(run, job, parents))
-
-    def rerun(
-        self,
-        run: object,
-        *,
-        from_: str = "",
-        code: str | os.PathLike[str] | None = None,
-        reason: str = "",
-    ) -> int:
-        """Reruns a run's failed jobs and the jobs that ended because of them. Returns the new
-        revision.
-
-        If no job failed, reruns the cancelled jobs. With `from_`, reruns that job and its descendants
-        instead. The run keeps its history.
-
-        `code` is a project folder or pipeline file to upload as the run's new code. Completed jobs
-        keep their results; unfinished ones keep their recorded steps.
-        """
-        return self._call(self._there().rerun(run, from_=from_, code=code, reason=reason))
-
-    def rerun_from(
-        self, run: object, job: str, *, code: str | os.PathLike[str] | None = None, reason: str = ""
-    ) -> int:
-        """Reruns a finished job and its descendants. Returns the new revision. See `rerun` for `code`."""
-        return self._call(self._there().rerun_from(run, job, code=code, reason=reason))
-
-    # --- runs.py ----------------------------------------------------------------------------------
-
-    def add_jobs(self, run: object, jobs: Iterable[TitanJob]) -> None:
-        """Atomically adds jobs to an active run. Their parents may be new, running or finished."""
-        self._call(self._there().add_jobs(run, jobs))
-
-    def cancel(
-        self, target: object, run: object | None = None, *, reason: str = "", clean_up: bool = False
-    ) -> None:
-        """Cancels a run (by id or handle), or a job and its descendants. Raises `NotFound`.
-
-        `clean_up` wakes suspended tasks once more, so that their compensations run.
-        """
-        self._call(self._there().cancel(target, run, reason=reason, clean_up=clean_up))
-
-    # --- logs.py ----------------------------------------------------------------------------------
-
-    def log_streams(
-        self, job_id: object, run: object | None = None, *, follow: bool = False
-    ) -> Iterator[tuple[str, bytes]]:
-        """Like `log_bytes`, but labels each chunk "stdout" or "stderr".
-
-        The streams are separate only for jobs started by `titan run` with one of them redirected. For
-        other jobs, everything is "stdout".
-        """
-        return self._iterate(self._there().log_streams(job_id, run, follow=follow))
-
-    # --- artifacts.py -----------------------------------------------------------------------------
-
-    def upload_file(self, path: str | os.PathLike[str]) -> str:
-        """Uploads a file and returns its digest. Content that the cluster already has is not sent.
-
-        The file is kept under the key `uploads/<name>` until another file of that name replaces it.
-        Files that a run uses are kept as long as the run.
-        """
-        return self._call(self._there().upload_file(path))
-
-    def get_artifact(
-        self, key: str, save_path: str | os.PathLike[str] | None = None
-    ) -> Path | None:
-        """Downloads an artifact by key. Returns its local path, or None if the key does not exist.
-
-        `save_path` is the destination file or directory. It defaults to the temporary directory.
-        """
-        return self._call(self._there().get_artifact(key, save_path))
-
-    def fetch_artifact(
-        self, name: str, save_path: str | os.PathLike[str] | None = None, run: object | None = None
-    ) -> Path | None:
-        """Downloads a file. Returns its local path, or None if it does not exist.
-
-        `name` is an artifact key, the name of an uploaded file, a digest, or `job:path` for a job's
-        artifact. `run` applies only to `job:path`, and defaults to the newest run that has the job.
-        """
-        return self._call(self._there().fetch_artifact(name, save_path, run))
-
-    def publish_checkpoint(self, folder: str | os.PathLike[str]) -> None:
-        """Atomically publishes a folder as the current task's checkpoint.
-
-        Hidden folders and temporary hidden files are excluded, as in the worker's checkpoints.
-        Raises `UserError` outside a task, and `Conflict` if
-        the attempt has been superseded or files change during the upload.
-        """
-        self._call(self._there().publish_checkpoint(folder))
-
-    def download_artifacts(
-        self,
-        run: object,
-        job: str | None = None,
-        pattern: str = "**",
-        to: str | os.PathLike[str] = ".",
-        *,
-        together: bool = False,
-    ) -> list[Path]:
-        """Downloads the artifacts of a job or a whole run into a folder. Returns the paths written.
-
-        Files keep their relative paths. For a whole run or a `foreach` job, each job gets a subfolder
-        named after it, unless `together` is true.
-        """
-        return self._call(
-            self._there().download_artifacts(run, job, pattern, to, together=together)
-        )
-
-    # --- values.py --------------------------------------------------------------------------------
-
     def put(self, value: T, *, serializer: str = "") -> ValueRef[T]:
         """Stores a value once and returns a reference that any number of calls can take in its place.
 
@@ -625,27 +437,28 @@ class TitanClient(ClientBase):
         """
         return self._call(self._there().put(value, serializer=serializer))
 
-    # --- blobs.py ---------------------------------------------------------------------------------
+    def publish_checkpoint(self, folder: str | os.PathLike[str]) -> None:
+        """Atomically publishes a folder as the current task's checkpoint.
 
-    @property
-    def bytes_uploaded(self) -> int:
-        """How many bytes of files and values this client has sent. What the cluster had is not sent."""
-        return self._there().bytes_uploaded
-
-    # --- views.py ---------------------------------------------------------------------------------
+        Hidden folders and temporary hidden files are excluded, as in the worker's checkpoints.
+        Raises `UserError` outside a task, and `Conflict` if
+        the attempt has been superseded or files change during the upload.
+        """
+        self._call(self._there().publish_checkpoint(folder))
 
     def get_job(self, job_id: str, run: object | None = None) -> JobView:
-        """Returns a job in `run`, by default the newest run that has it. Raises `NotFound`.
-
-        Titan v1's `DAG-` prefix is ignored unless it is part of the job's id.
-        """
+        """Returns a job in `run`, by default the newest run that has it. Raises `NotFound`."""
         return self._call(self._there().get_job(job_id, run))
 
-    def list_jobs(self, run: object, *, state: str = "") -> list[JobView]:
-        """Returns the run's jobs in submission order."""
-        return self._call(self._there().list_jobs(run, state=state))
+    def log_streams(
+        self, job_id: object, run: object | None = None, *, follow: bool = False
+    ) -> Iterator[tuple[str, bytes]]:
+        """Like `jobs.log_bytes`, but labels each chunk "stdout" or "stderr".
 
-    # --- attention.py -----------------------------------------------------------------------------
+        The streams are separate only for jobs started by `titan run` with one of them redirected. For
+        other jobs, everything is "stdout".
+        """
+        return self._iterate(self._there().log_streams(job_id, run, follow=follow))
 
     def get_attention(self, namespaces: str | Iterable[str] = ()) -> Attention:
         """Returns what needs attention, by default in all namespaces that you may view.
@@ -654,74 +467,12 @@ class TitanClient(ClientBase):
         """
         return self._call(self._there().get_attention(namespaces))
 
-    # --- fleet.py ---------------------------------------------------------------------------------
-
     def get_fleet(self, run_id: object | None = None) -> FleetStatus:
         """Returns the leader's view of queues, active and recent runs, and worker heartbeats.
 
         The request is cheap enough to poll. With `run_id`, the result includes that run's jobs.
         """
         return self._call(self._there().get_fleet(run_id))
-
-    def set_worker_mode(
-        self, worker: str, mode: str, *, timeout_s: float | None = None, reason: str = ""
-    ) -> None:
-        """Sets a worker's mode.
-
-        An `open` worker accepts jobs, a `cordoned` worker accepts no new jobs, and a `draining`
-        worker finishes its jobs and exits. When draining, jobs still running after `timeout_s`
-        seconds are killed and rescheduled; 0 kills them immediately.
-        """
-        self._call(self._there().set_worker_mode(worker, mode, timeout_s=timeout_s, reason=reason))
-
-    def remove_environments(
-        self, ids: str | Iterable[str] | None, *, worker: str = ""
-    ) -> EnvironmentList:
-        """Removes environments by id or id prefix, or all with None. Returns those removed.
-
-        Running jobs keep theirs until they finish. The next job that needs one rebuilds it.
-        """
-        return self._call(self._there().remove_environments(ids, worker=worker))
-
-    def get_retention(self) -> Retention:
-        """Returns the retention policy for finished runs and unused files."""
-        return self._call(self._there().get_retention())
-
-    def set_retention(
-        self,
-        *,
-        runs: int | None = None,
-        jobs: int | None = None,
-        keep_s: float | None = None,
-        files_s: float | None = None,
-        size: int | str | None = None,
-        history_s: float | None = None,
-        reset: bool = False,
-    ) -> Retention:
-        """Updates and returns the retention policy. Omitted settings are unchanged.
-
-        - `runs`, `jobs`: how many of the newest finished runs, and of their jobs, to keep.
-        - `keep_s`: how long to keep a run after it finishes.
-        - `history_s`: how long to keep its record, if longer than `keep_s`, which then limits its files.
-        - `files_s`: how long to keep an unreferenced file after its upload.
-        - `size`: the total size of the finished runs' files, in bytes or as `"500GB"`; 0 for no limit.
-        - `reset`: start from the default policy, in which no count deletes a run.
-
-        Expired data is deleted in the background.
-        """
-        return self._call(
-            self._there().set_retention(
-                runs=runs,
-                jobs=jobs,
-                keep_s=keep_s,
-                files_s=files_s,
-                size=size,
-                history_s=history_s,
-                reset=reset,
-            )
-        )
-
-    # --- audit.py ---------------------------------------------------------------------------------
 
     def audit(
         self,
@@ -747,161 +498,6 @@ class TitanClient(ClientBase):
             )
         )
 
-    # --- access.py --------------------------------------------------------------------------------
-
-    def trust(self) -> TrustView:
-        """Returns the CAs, users, tokens (without their secrets) and revoked machines."""
-        return self._call(self._there().trust())
-
-    def create_join_token(
-        self,
-        role: str,
-        *,
-        uses: int = 1,
-        valid_s: float = 86400,
-        namespaces: Iterable[str] = (),
-        require_isolation: bool = False,
-        about: str = "",
-    ) -> str:
-        """Creates and returns a join token for a `master`, `worker` or `admin`.
-
-        The token works `uses` times; 0 means unlimited. `namespaces` and `require_isolation` restrict
-        the jobs of the workers that join with it. It expires after `valid_s` seconds.
-        """
-        return self._call(
-            self._there().create_join_token(
-                role,
-                uses=uses,
-                valid_s=valid_s,
-                namespaces=namespaces,
-                require_isolation=require_isolation,
-                about=about,
-            )
-        )
-
-    def create_access_token(
-        self,
-        owner: str,
-        *,
-        role: str = "",
-        valid_s: float = 7776000,
-        about: str = "",
-        may: Iterable[str] = (),
-        namespaces: Iterable[str] = (),
-    ) -> str:
-        """Creates and returns an API access token for `owner`. It expires after `valid_s` seconds
-        and cannot be retrieved later.
-
-        The token has the owner's role or a lower one. `may` restricts it to pipelines and keys, such
-        as `"submit:etl-*"`, `"submit:team=data"` or `"keys:etl/*"`. `namespaces` restricts it to some
-        of the owner's namespaces, such as `"research"` or `"prod=viewer"`.
-        """
-        return self._call(
-            self._there().create_access_token(
-                owner, role=role, valid_s=valid_s, about=about, may=may, namespaces=namespaces
-            )
-        )
-
-    def revoke_token(self, token_id: str) -> None:
-        """Revokes a join token or an access token."""
-        self._call(self._there().revoke_token(token_id))
-
-    def end_sessions(self, name: str) -> None:
-        """Ends a user's dashboard sessions and password logins."""
-        self._call(self._there().end_sessions(name))
-
-    def list_owned(self, name: str) -> list[OwnedView]:
-        """Returns a user's schedules, triggers and active runs, and the tokens they hold or issued."""
-        return self._call(self._there().list_owned(name))
-
-    def hand_over(self, name: str, *, to: str = "", pause: bool = False) -> None:
-        """Transfers the schedules, triggers and active runs of a current or removed user to another.
-
-        `pause` pauses the schedules and triggers.
-        """
-        self._call(self._there().hand_over(name, to=to, pause=pause))
-
-    def remove_user(
-        self, name: str, *, to: str = "", pause: bool = False, keep_tokens: Sequence[str] = ()
-    ) -> None:
-        """Removes a user and revokes the tokens they hold or issued, except the ids in `keep_tokens`.
-
-        `to` and `pause` work as in `hand_over`. Without them, schedules and triggers keep firing.
-        """
-        self._call(self._there().remove_user(name, to=to, pause=pause, keep_tokens=keep_tokens))
-
-    def bar(self, holder: str, *, lift: bool = False) -> None:
-        """Revokes a machine's access immediately, or restores it.
-
-        `holder` is `worker/w-…` or `master/m-…`.
-        """
-        self._call(self._there().bar(holder, lift=lift))
-
-    # --- sign_in.py -------------------------------------------------------------------------------
-
-    def who_am_i(self) -> Me:
-        """Returns this client's authenticated identity and permissions."""
-        return self._call(self._there().who_am_i())
-
-    # --- secrets.py -------------------------------------------------------------------------------
-
-    def set_secret(
-        self, name: str, value: str | None, *, pipelines: Iterable[str] | None = None
-    ) -> None:
-        """Creates or updates a secret. Raises `UserError` for invalid input.
-
-        `pipelines` holds name patterns of the pipelines that may use it, such as `"etl-*"`. An empty
-        list allows all pipelines; None keeps the current setting, as it does for `value`.
-        """
-        self._call(self._there().set_secret(name, value, pipelines=pipelines))
-
-    # --- channels.py ------------------------------------------------------------------------------
-
-    def set_channel(
-        self,
-        name: str,
-        address: str = "",
-        *,
-        on: Mapping[str, Duration] | None = None,
-        quiet: str | None = None,
-        digest: str | timedelta | None = None,
-        timezone: str | None = None,
-        urgent: Sequence[str] | None = None,
-    ) -> None:
-        """Like `channels.set`, except that a number in `on` is in milliseconds."""
-        self._call(
-            self._there().set_channel(
-                name, address, on=on, quiet=quiet, digest=digest, timezone=timezone, urgent=urgent
-            )
-        )
-
-    # --- backups.py -------------------------------------------------------------------------------
-
-    def set_recovery_key(self, public_key: str) -> None:
-        """Includes the key ring in backups, encrypted for this X25519 key (hex). "" disables that.
-
-        `titan.security.recovery` generates keys. Returns once new backups include the key ring.
-        """
-        self._call(self._there().set_recovery_key(public_key))
-
-    # --- teams.py ---------------------------------------------------------------------------------
-
-    def set_team(
-        self,
-        name: str,
-        *,
-        share: int | None = None,
-        quota: Mapping[str, float | str] | str | None = None,
-    ) -> None:
-        """Sets the fair-share weight and quotas of the namespace `name`.
-
-        Quotas such as `{"gpus": 8, "slots": 64}` replace the existing ones. None leaves a setting
-        unchanged. Raises `UserError` for invalid values.
-        """
-        self._call(self._there().set_team(name, share=share, quota=quota))
-
-    # --- usage.py ---------------------------------------------------------------------------------
-
     def usage(
         self,
         *,
@@ -920,14 +516,10 @@ class TitanClient(ClientBase):
             self._there().usage(since=since, until=until, by=by, namespaces=namespaces)
         )
 
-    # --- session.py -------------------------------------------------------------------------------
+    def who_am_i(self) -> Me:
+        """Returns this client's authenticated identity and permissions."""
+        return self._call(self._there().who_am_i())
 
-    @property
-    def namespace(self) -> str:
-        """The client's namespace."""
-        return self._there().namespace
-
-    @property
-    def is_safe(self) -> bool:
-        """Whether the cluster is secure. An insecure cluster does not verify callers' names."""
-        return self._there().is_safe
+    def trust(self) -> TrustView:
+        """Returns the CAs, users, tokens (without their secrets) and revoked machines."""
+        return self._call(self._there().trust())

@@ -5,6 +5,8 @@ It is the top layer. Its imports are deferred because the network code takes ten
 
 from __future__ import annotations
 
+__lazy_modules__ = ["titan.sdk.sync_client"]
+
 import sys
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping, Sequence
 from functools import partial
@@ -54,8 +56,8 @@ class ClusterRuntime(Runtime):
         return await submit_async(task, args, kwargs)
 
     def _load(self) -> None:
-        import titan.sdk.async_client
-        import titan.sdk.futures.submitting  # noqa: F401
+        import titan.sdk.futures.submitting
+        import titan.sdk.preload  # noqa: F401
 
         self._is_loaded = True
 
@@ -95,7 +97,7 @@ class ClusterRuntime(Runtime):
     def connect(self, like: TitanClient | None) -> Cluster:
         from titan.sdk.async_client import AsyncClient
 
-        return (AsyncClient() if like is None else like._new_async_client())._cluster
+        return (AsyncClient() if like is None else like._new_async_client())._session
 
     def context(self, me: Identity) -> TaskContext:
         return TaskContext(me)
@@ -107,7 +109,7 @@ class _ClientLink:
 
     @property
     def cluster(self) -> Cluster:
-        return self._client._there()._cluster
+        return self._client._there()._session
 
     def call(self, work: Coroutine[Any, Any, T]) -> T:
         return self._client._call(work)

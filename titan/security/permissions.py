@@ -8,6 +8,8 @@ do wire requests (`RequestRules`).
 
 from __future__ import annotations
 
+__lazy_modules__ = ["titan.spec.scopes"]
+
 from collections.abc import Mapping
 from types import MappingProxyType
 from typing import Final, NamedTuple

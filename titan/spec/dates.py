@@ -6,6 +6,8 @@ intervals of a schedule.
 
 from __future__ import annotations
 
+__lazy_modules__ = ["titan.spec.portable"]
+
 import re
 from collections.abc import Mapping
 from contextlib import suppress

@@ -7,6 +7,8 @@ never leave the masters: see `titan/fsm/namespaces/`.
 
 from __future__ import annotations
 
+__lazy_modules__ = ["titan.spec.messages", "titan.spec.portable"]
+
 import re
 from collections.abc import Iterable, Mapping
 from typing import Final

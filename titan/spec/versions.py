@@ -16,6 +16,8 @@ from typing import Annotated, Any, Final, NamedTuple, TypeVar
 
 import msgspec
 
+VERSION: Final = 13  # the cluster version that this build reads
+
 _Type = TypeVar("_Type")
 _Struct = TypeVar("_Struct", bound=msgspec.Struct)
 

@@ -130,7 +130,7 @@ class TitanCluster:
         """The first failed jobs of the test's runs, with their reasons and the ends of their logs."""
         lines: list[str] = []
         with contextlib.suppress(TitanError):  # the test's own failure must still be reported
-            jobs = (job for run in self.client.runs.list() for job in self.client.list_jobs(run.id))
+            jobs = (job for run in self.client.runs.list() for job in self.client.jobs.list(run.id))
             failed = (job for job in jobs if job.state in ("FAILED", "DEAD"))
             for job in islice(failed, _FAILURES_SHOWN):
                 lines.append(f"run {job.run}: {job.id} {job.state}: {job.reason}")
@@ -150,7 +150,7 @@ class TitanCluster:
             for run in client.runs.list(sys.maxsize):
                 if not run.ended_ms:
                     with contextlib.suppress(Conflict):  # it has just ended
-                        client.cancel(run.id)
+                        client.runs.cancel(run.id)
         unused = [f"the stub {one!r} matched nothing" for one in self._stubs.unused()]
         return self._problems + unused
 

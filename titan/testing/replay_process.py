@@ -34,7 +34,7 @@ from titan.exec.functions import one_shot
 from titan.exec.launch.command_line import CALL_FILE_NAME
 from titan.limits import CATCH_UP_REST_S, CATCH_UP_WAIT_S
 from titan.sdk.fingerprint import name_of
-from titan.sdk.session import ClientCore
+from titan.sdk.session import Session
 from titan.sdk.task.call_order import CallOrder, current_order
 from titan.sdk.task.context import REPLAYER_ATTEMPT, shared_by
 from titan.sdk.task.lending import Lender
@@ -116,16 +116,16 @@ def _is_dropped(command: object) -> bool:
 
 
 def _hold_writes(judge: _Judge) -> None:
-    real_read = ClientCore._read
+    real_read = Session.read
 
-    async def read(client: ClientCore, *args: Any, **options: Any) -> Any:
-        answer = await real_read(client, *args, **options)
+    async def read(session: Session, *args: Any, **options: Any) -> Any:
+        answer = await real_read(session, *args, **options)
         if isinstance(answer, EarlierCalls):
             return replace(answer, checks_replay=True, cleans_up=False)
         return answer
 
-    async def write(client: Any, command: object, **_options: Any) -> Any:
-        await _order().load(client._cluster)
+    async def write(session: Session, command: object, **_options: Any) -> Any:
+        await _order().load(session)
         if not _is_dropped(command):
             is_call = isinstance(command, AddJobs)
             await judge.hold("a new call" if is_call else f"a write ({type(command).__name__})")
@@ -137,7 +137,7 @@ def _hold_writes(judge: _Judge) -> None:
         judge.stop_at(f"a wait for {', '.join(map(str, lender._told()))}", may_end=True)
         return False
 
-    mock.patch.multiple(ClientCore, _read=read, _write=write).start()
+    mock.patch.multiple(Session, read=read, write=write).start()
     mock.patch.multiple(Lender, _may_lend=may_lend).start()
 
 

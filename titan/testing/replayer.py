@@ -92,7 +92,7 @@ def replay(
 def _order_of(client: TitanClient, run: str, name: str | None) -> RunAttempt:
     from titan.wire.messages import DescribeJob, RunAttempt
 
-    jobs = [client.get_job(name, run)] if name else client.list_jobs(run)
+    jobs = [client.jobs.get(name, run=run)] if name else client.jobs.list(run)
     started = [job for job in jobs if job.attempts]
     if len(started) > 1:
         raise UserError(f"run {run} has several jobs", hint=f"name one, such as {started[0].id!r}")
@@ -105,11 +105,11 @@ def _order_of(client: TitanClient, run: str, name: str | None) -> RunAttempt:
     if _has_old_records(client, run=started[0].run, job=started[0].id):
         raise _unreplayable("its steps or calls")
     wanted = DescribeJob(run=started[0].run, job=started[0].id)
-    return client._call(client._there()._ask(wanted, RunAttempt))
+    return client._call(client._there()._session.ask(wanted, RunAttempt))
 
 
 def _has_old_records(client: TitanClient, *, run: RunId, job: JobId) -> bool:
-    cluster = client._there()._cluster
+    cluster = client._there()._session
     earlier = client._call(cluster.read(GetEarlierCalls(run=run, job=job), EarlierCalls))
     return client._call(has_old_records(cluster, earlier, run=run, job=job))
 

@@ -6,8 +6,8 @@ import inspect
 from collections.abc import Iterator
 
 from titan import sdk, testing
+from titan.sdk.nouns import all_nouns
 from tools.docs.common import required
-from tools.generate_sync import nouns
 
 
 def render() -> Iterator[str]:
@@ -35,9 +35,17 @@ def render() -> Iterator[str]:
             link = f"[`{twin.__name__}`](#{twin.__module__}.{twin.__name__})"
             yield f"For the methods that `{name}` shares with the synchronous API, see {link}."
         if name == "TitanClient":
-            for noun, kind in nouns().items():
-                options = f"{{heading: client.{noun}, toc_label: client.{noun}}}"
-                yield f"::: titan.sdk.nouns.sync_verbs.{kind.__name__[5:]}\n    options: {options}"
+            for noun, kind in all_nouns().items():
+                verbs = [
+                    name
+                    for name, _ in inspect.getmembers(kind, inspect.isfunction)
+                    if name[0] != "_"
+                ]
+                options = f"heading: client.{noun}, toc_label: client.{noun}, show_labels: false"
+                options += (
+                    f", merge_init_into_class: false, members: {verbs}, inherited_members: {verbs}"
+                )
+                yield f"::: {kind.__module__}.{kind.__name__}\n    options: {{{options}}}"
 
 
 def _job_signature() -> str:

@@ -42,7 +42,7 @@ def _request(trial: Trial, call: Call, *, amount: int) -> Any:
 
     def look() -> list[Any]:
         gates = trial.client.gates.list(call.run)
-        agent = trial.client.list_jobs(call.run)[0]
+        agent = trial.client.jobs.list(call.run)[0]
         return [gate for gate in gates if agent.state == "PENDING" and gate.id in agent.reason]
 
     (gate,) = until(look, what=f"the request of {call.key}")

@@ -40,5 +40,5 @@ def happen(trial: Trial) -> None:
 
 
 def _was_suspended(trial: Trial, call: Call) -> bool:
-    job = trial.client.get_job(trial.client.list_jobs(call.run)[0].id, call.run)
+    job = trial.client.jobs.get(trial.client.jobs.list(call.run)[0].id, run=call.run)
     return any(attempt.cause == "suspended" for attempt in job.history)

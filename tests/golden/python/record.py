@@ -58,7 +58,7 @@ def record() -> None:
 
     def is_interrupted() -> bool:
         failed = [run for run in client.list_runs() if run.over]
-        assert not failed, client.fetch_logs(client.list_jobs(failed[0].id)[0].id, failed[0].id)
+        assert not failed, client.fetch_logs(client.jobs.list(failed[0].id)[0].id, failed[0].id)
         return len(client.list_pauses()) == 4 and not client.list_workers()[0].running
 
     cluster = LocalCluster(HERE / "cluster", masters=1, workers=1, slots=2, ports=quiet_ports(1))

@@ -80,7 +80,7 @@ class Members(Hurting):
 
     async def _transfer(self, client: AsyncClient, address: str) -> None:
         with self.world.expecting("member_unknown"):  # it may have been removed since
-            named = await client._ask(TransferLeadership(address=address), LeaderNamed)
+            named = await client._session.ask(TransferLeadership(address=address), LeaderNamed)
             self.world.happened(f"leadership moved to {'one' if address else 'anybody'}")
             self.world.note(f"{named.address} took over")
 
@@ -116,7 +116,7 @@ class Members(Hurting):
     async def _insist(self, client: AsyncClient, victim: MasterHost) -> None:
         """Ask until the victim is no member any more."""
         try:
-            await client._ask(RemoveMaster(address=victim.address), Ok)
+            await client._session.ask(RemoveMaster(address=victim.address), Ok)
         except Conflict as error:
             if error.reason != "member_unknown":
                 self.world.violate(f"removing {victim.name} was refused: {error.reason} {error}")

@@ -127,8 +127,8 @@ def rerun(
         if latest:
             found = await repair(latest=True, reason=reason)
             return await report(client, found, wait=follow, is_latest=True)
-        before = await client.list_jobs(run)
-        revision, names = await client._rerun(
+        before = await client._session.jobs(run)
+        revision, names = await client.runs._rerun(
             run,
             before,
             from_=job,
@@ -150,7 +150,7 @@ def rerun(
             return await follow_to_the_end(
                 client, RunId(run), as_json=output.wants_json(), outlives_us=True
             )
-        names = names or started_again(before, await client.list_jobs(run))
+        names = names or started_again(before, await client._session.jobs(run))
         words = f"rerunning {output.some(names)}" if names else "rerun requested"
         output.report(f"run {run}: {words}", run=run, revision=revision, jobs=names)
         return 0
@@ -170,7 +170,7 @@ async def _note_local_changes(client: AsyncClient, run: str, job: str) -> None:
     remedy = f"titan rerun {run}{start} --code .{output.here()}"
     try:
         async with asyncio.timeout(_COMPARE_S):
-            changed = await client._local_changes(run, Path.cwd())
+            changed = await client._session.code.local_changes(run, Path.cwd())
     except TimeoutError:
         note(f"the jobs use the run's code, which is too large to compare; for yours: {remedy}")
         return
@@ -192,7 +192,7 @@ async def _hint_at_others(client: AsyncClient, run: str, *, has_new_code: bool) 
     if not view.parent_run:
         return
     with suppress(NotFound, AccessDenied):
-        job = await client.get_job(view.parent_job, view.parent_run)
+        job = await client._session.job(view.parent_job, view.parent_run)
         if job.subrun == view.id and job.state in ("FAILED", "CANCELLED", "COMPLETED"):
             start = f" --from {job.id}" if job.state == "COMPLETED" else ""
             output.say(

@@ -315,7 +315,7 @@ def rollback(*, name: str, revision: int | None, timeout: float) -> None:
     async def work(client: AsyncClient) -> list[ServiceView]:
         async with _naming_leftovers(client, [name]):
             run = await client.services.rollback(name, revision, timeout)
-        made = [one for one in await client.service_history(name) if one.run == run.id]
+        made = [one for one in await client.services.history(name) if one.run == run.id]
         for one in made:
             number = one.restores or revision
             to = f"revision {number}" if number else "the previous good revision"
@@ -330,7 +330,7 @@ def rollback(*, name: str, revision: int | None, timeout: float) -> None:
 @client_options(json=True)
 def history(*, name: str) -> None:
     """List the revisions of a service, newest first."""
-    revisions = ask.run(lambda client: client.service_history(name))
+    revisions = ask.run(lambda client: client.services._revisions(name))
     if not revisions:
         verbs.warn_if_missing("service", name, lambda client: client.services.status(name))
     found = verbs.selected("services history", revisions)
@@ -386,7 +386,7 @@ def stop(name: tuple[str, ...], in_run: str) -> None:
     target = Target(run_named(run, pick=Pick.ACTIVE), job)
 
     async def work(client: AsyncClient) -> list[ServiceView]:
-        await client.stop_service(job, target.run or None)
+        await client.services._stop(job, target.run or None)
         return await client.services.list(job, target.run, unconfirmed=True)
 
     _report_stop(f"service {job} is stopped", ask.run(about(target, work)), name=job)

@@ -83,7 +83,7 @@ def list_artifacts(*, what: str, in_run: str) -> None:
 
     async def work(client: AsyncClient) -> tuple[list[Any], bool]:
         keys = [] if in_run or is_run_id(what) else await client.artifacts.list(what)
-        run = "" if keys else await resolve_run(client, in_run or what)
+        run = "" if keys else await resolve_run(client._session, in_run or what)
         if not in_run and not is_run_id(run):
             return [_key_row(key) for key in verbs.selected("artifacts list", keys)], False
         if in_run and is_run_id(what) and what != run:
@@ -151,12 +151,18 @@ def get(*, name: str, to: Path | None, path: Path | None, in_run: str) -> None:
             files = await download(client)
         job, is_of_job, _ = name.partition(":")
         with contextlib.suppress(TitanError):  # a key belongs to no run
-            run = await resolve_run(client, in_run or name) if in_run or not is_of_job else None
-            await keep_edits_newer(client, run or (await client.get_job(job)).run, files)
+            run = (
+                await resolve_run(client._session, in_run or name)
+                if in_run or not is_of_job
+                else None
+            )
+            await keep_edits_newer(client, run or (await client._session.job(job)).run, files)
         return files
 
     async def download(client: AsyncClient) -> list[Path]:
-        chosen = await client.runs.get(await resolve_run(client, in_run)) if in_run else None
+        chosen = (
+            await client.runs.get(await resolve_run(client._session, in_run)) if in_run else None
+        )
         if (
             chosen
             and ":" in name
@@ -164,13 +170,19 @@ def get(*, name: str, to: Path | None, path: Path | None, in_run: str) -> None:
         ):
             return [one]
         of_job = chosen.id if chosen else None
-        if not is_run_id(name) and (one := await client.fetch_artifact(name, place, of_job)):
+        if not is_run_id(name) and (
+            one := await client._session.artifacts.fetch(name, place, of_job)
+        ):
             if chosen:
                 output.say(f"warning: --run is ignored: {name} belongs to no run", err=True)
             return [one]
         if files := await _download_folder(client, name, run=of_job, to=place):
             return files
-        run = chosen.id if chosen and chosen.name == name else await resolve_run(client, name)
+        run = (
+            chosen.id
+            if chosen and chosen.name == name
+            else await resolve_run(client._session, name)
+        )
         if chosen and is_run_id(run) and run != chosen.id:
             raise UserError(f"{name} and --run {in_run} are different runs", hint="give only one")
         return await download_run(client, run, to=place) if is_run_id(run) else []
@@ -191,10 +203,10 @@ async def _download_folder(
     job, _, inside = readable(name).partition(":")
     try:
         folder = clean(inside)
-        view = await client.get_job(job, run)
+        view = await client._session.job(job, run)
     except (ValueError, NotFound):
         return []
-    return await client.download_artifacts(view.run, view.id, folder, to)
+    return await client._session.artifacts.download(view.run, view.id, folder, to)
 
 
 @artifacts.command()

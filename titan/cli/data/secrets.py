@@ -66,7 +66,7 @@ def set_secret(
         raise UserError(problem)
 
     async def work(client: AsyncClient) -> Sequence[str]:
-        await client.set_secret(name, value, pipelines=patterns or None)
+        await client.secrets._put(name, value, allowed=patterns or None)
         with suppress(TitanError):  # it is set, whether or not it can be listed
             return (await client.secrets.get(name)).allowed
         return patterns

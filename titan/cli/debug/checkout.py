@@ -68,7 +68,7 @@ def checkout(*, what: tuple[str, ...], folder: Path, in_run: str, attempt: int |
         job = await found_job(client, target)
         number = None if attempt is None else assignment_number(job, attempt)
         wanted = DescribeJob(run=job.run, job=job.id, attempt=numbered_attempt(job, number))
-        order = await client._ask(wanted, RunAttempt)
+        order = await client._session.ask(wanted, RunAttempt)
         if order.spec.type not in ("run", "service") or _has_instances(order):
             raise UserError(f"job '{job.id}' runs no command itself", hint=f"titan jobs {job.run}")
         await build(client, order, place)
@@ -122,7 +122,7 @@ class _Blobs:
         def request() -> GetBlob:
             return GetBlob(digest=digest, offset=offset)
 
-        async for piece in self._client._transport.stream(request):
+        async for piece in self._client._session.transport.stream(request):
             if isinstance(piece, bytes):
                 offset += len(piece)
                 yield piece
@@ -175,14 +175,14 @@ async def _unpack_code(
     from titan.project.private_files import sealed_content
 
     if order.bundle:
-        await client._get_bundle(order.bundle, archive)
+        await client._session.blobs.get_bundle(order.bundle, archive)
         await asyncio.to_thread(unpack, archive, files)
         if left_out := [name for name in _mtimes(files) if sealed_content(files / name)]:
             note(f"sealed files are left out: {named(sorted(left_out))}")
         for name in left_out:
             (files / name).unlink()
     if order.bundle and order.bundle_times:
-        times = await read_times(order.bundle_times, client._load)
+        times = await read_times(order.bundle_times, client._session.blobs.load)
         known = ((name, times.get(os.fsencode(name))) for name in _mtimes(files))
         restore_times({f"{files}/{name}": time_ns for name, time_ns in known if time_ns})
         for name in _mtimes(files):

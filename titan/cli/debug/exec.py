@@ -98,7 +98,7 @@ def exec_command(
     async def work(client: AsyncClient) -> int:
         job = await _started(client, await found_job(client, target))
         size = terminal.local_terminal() if tty else None
-        session = await client._exec_session(job, rank=rank, terminal=size, **fields)
+        session = await client._session.exec.open(job, rank=rank, terminal=size, **fields)
         if debug_run := session.request.debug_run:
             _note(f"{job.id} is {job.state}; reconstructing it as run {debug_run}")
             if not words:
@@ -127,25 +127,25 @@ async def attach(client: AsyncClient, run: RunId, name: JobId, *, reads_stdin: b
     from titan.cli.submit.attached import tell_end
 
     try:
-        job = await _started(client, await client.get_job(name, run))
+        job = await _started(client, await client._session.job(name, run))
         if job.live:
             size = terminal.local_terminal()
-            session = await client._exec_session(job, attaches=True, terminal=size)
+            session = await client._session.exec.open(job, attaches=True, terminal=size)
             with contextlib.suppress(Conflict):  # it could not start, and its reason says why
                 end = await terminal.interact(client, session, reads_stdin=reads_stdin)
                 if end.reason == terminal.DISCONNECTED:
-                    await client.cancel(run)
+                    await client.runs.cancel(run)
     except BaseException:
         with contextlib.suppress(TitanError):
-            await client.cancel(run)
+            await client.runs.cancel(run)
         raise
     await client.runs.wait(run)
-    return tell_end(await client.get_job(name, run))
+    return tell_end(await client._session.job(name, run))
 
 
 async def _started(client: AsyncClient, job: JobView) -> JobView:
     async with _explaining(client, job.run, job.id):
-        return await client._started_job(job)
+        return await client._session.exec.started_job(job)
 
 
 @contextlib.asynccontextmanager
@@ -155,7 +155,7 @@ async def _explaining(client: AsyncClient, run: str, job: str = "") -> AsyncIter
     async def explain() -> None:
         await asyncio.sleep(_PATIENCE_S)
         with contextlib.suppress(TitanError):
-            name = job or (await client.list_jobs(run))[0].id
+            name = job or (await client._session.jobs(run))[0].id
             if (answer := await client.jobs.why(name, run=run)).state in ("PENDING", "WAITING"):
                 _note(f"{name} is waiting: {answer.text}")
 

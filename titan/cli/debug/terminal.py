@@ -66,7 +66,9 @@ async def interact(client: AsyncClient, session: ExecSession, *, reads_stdin: bo
                 yield _END_OF_INPUT * (1 if recent.endswith((b"\r", b"\n")) else 2)
 
         stack.enter_context(_signals(session, left))
-        running = asyncio.create_task(client._run_session(session, stdin(), _write), name="exec")
+        running = asyncio.create_task(
+            client._session.exec.run(session, stdin(), _write), name="exec"
+        )
         try:
             await asyncio.wait((running, left), return_when=asyncio.FIRST_COMPLETED)
             return running.result() if running.done() else Exit(128 + left.result(), DISCONNECTED)

@@ -26,4 +26,4 @@ def warn_of_losses(planned: Sequence[RunRepair | StepCounts]) -> None:
 async def warn_of_change(client: AsyncClient, query: CountSteps) -> None:
     """The same for edits or a retry. The change itself reports a refusal."""
     with suppress(AccessDenied, UserError):
-        warn_of_losses([await client._read(replace(query, in_full=True), StepCounts)])
+        warn_of_losses([await client._session.read(replace(query, in_full=True), StepCounts)])

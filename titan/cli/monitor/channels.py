@@ -18,7 +18,7 @@ from titan.spec.notify import KINDS, LINEAGE, read_rules, written_rules
 from titan.spec.pace import written_pace
 
 if TYPE_CHECKING:
-    from titan.sdk import AsyncClient
+    pass
 
 
 @click.group(cls=Group)
@@ -83,19 +83,18 @@ def set_channel(
         raise UserError(f"--on: {error}") from None
     kinds = None if urgent is None else [one.strip() for one in _or_none(urgent).split(",") if one]
 
-    async def work(client: AsyncClient) -> ChannelView:
-        await client.set_channel(
+    delays = None if on is None else {kind: delay_ms / 1000 for kind, delay_ms in on.items()}
+    made = ask.run(
+        lambda client: client.channels.set(
             name,
             address,
-            on=on,
-            quiet=_or_none(quiet),
+            on=delays,
+            quiet_hours=_or_none(quiet),
             digest=_or_none(digest),
             timezone=timezone,
             urgent=kinds,
         )
-        return await client.channels.get(name)
-
-    made = ask.run(work)
+    )
     events = _events(made) or "what pipelines ask for"
     if made.quiet or made.digest:
         events += f" ({written_pace(made.quiet, made.digest, made.timezone, made.urgent)})"

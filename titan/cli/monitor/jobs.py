@@ -53,7 +53,6 @@ if TYPE_CHECKING:
     from titan.api.blockers import DeadlockView
     from titan.api.steps import StepView
     from titan.sdk import AsyncClient
-    from titan.sdk.reading import ReadingClient
 
 
 @click.group(cls=Group)
@@ -90,11 +89,11 @@ def list_jobs(*, run: str, state: str, group: str, item: str) -> None:
     """
     run = run_named(run)
 
-    async def work(client: ReadingClient) -> tuple[list[JobView], dict[str, str]]:
+    async def work(client: AsyncClient) -> tuple[list[JobView], dict[str, str]]:
         names = {} if output.wants_json() else await ask.worker_names(client)
         return await client.jobs.list(run, state=state, items_of=group, item=item), names
 
-    found, names = ask.look(about(Target(run, ""), work))
+    found, names = ask.run(about(Target(run, ""), work))
     if output.wants_json() and state.upper() == "FAILED":  # programs rely on the exact state
         if dead := sum(job.state == "DEAD" for job in found):
             left = output.counted(dead, "DEAD job")
@@ -132,7 +131,7 @@ def status(*, what: tuple[str, ...], in_run: str) -> None:
         _one_run(RunId(target.run))
 
 
-async def _read_overview(client: ReadingClient) -> list[Any]:
+async def _read_overview(client: AsyncClient) -> list[Any]:
     """Read what `titan status` shows. If that fails, the error says what is known about the masters."""
     problems: list[str] = []
 
@@ -150,13 +149,13 @@ async def _read_overview(client: ReadingClient) -> list[Any]:
                 client.cluster.status(),
                 client.runs.list(10),
                 client.workers.list(),
-                client._read(ListServices(), list[ServiceView]),
+                client._session.read(ListServices(), list[ServiceView]),
             )
     except Unavailable as error:
         is_explained = isinstance(error, NotLeader) and error.hint
         if problems:
             error.hint = "; ".join(problems)
-        elif not is_explained and await ask.anyone_listens(client._transport.masters):
+        elif not is_explained and await ask.anyone_listens(client._session.transport.masters):
             error.hint = (
                 "a master's port is open, so the masters may be overloaded or lack a majority; "
                 "check their CPU, memory and logs"
@@ -166,7 +165,7 @@ async def _read_overview(client: ReadingClient) -> list[Any]:
 
 
 def _overview() -> None:
-    attention, cluster, latest, workers, services, lacks = ask.look(_read_overview)
+    attention, cluster, latest, workers, services, lacks = ask.run(_read_overview)
     in_use = sorted(master.address for master in cluster.masters)
     asleep = sorted({one.service for one in services if one.health == "sleeping"})
     online = sum(worker.state != "lost" and not worker.disconnected_ms for worker in workers)
@@ -220,15 +219,15 @@ def _overview() -> None:
 
 def _one_run(run: RunId) -> None:
     async def work(
-        client: ReadingClient,
+        client: AsyncClient,
     ) -> tuple[RunView, list[JobView], dict[str, str], list[DeadlockView]]:
         view = await client.runs.get(run)
         if output.wants_json():
             return view, [], {}, []
         deadlocks = [] if view.ended_ms else await client.runs.deadlocks()
-        return view, await client.list_jobs(run), await ask.worker_names(client), deadlocks
+        return view, await client._session.jobs(run), await ask.worker_names(client), deadlocks
 
-    view, rows, names, deadlocks = ask.look(about(Target(run, ""), work))
+    view, rows, names, deadlocks = ask.run(about(Target(run, ""), work))
     if output.wants_json():
         output.print_json(as_printed(view))
         return
@@ -293,19 +292,19 @@ def show_job(target: Target) -> None:
     """One job with all its attempts."""
 
     async def work(
-        client: ReadingClient,
+        client: AsyncClient,
     ) -> tuple[JobView, dict[str, str], list[StepView], list[str]]:
         job = await found_job(client, target)
         if output.wants_json():
             return job, {}, [], []
         names, steps = await ask.worker_names(client), await client.jobs.steps(job.id, run=job.run)
         try:
-            spec = await client._read(GetJobSpec(run=job.run, job=job.id), JobSpec)
+            spec = await client._session.read(GetJobSpec(run=job.run, job=job.id), JobSpec)
         except UserError:  # it was removed meanwhile, or is too large: the rest is still of use
             return job, names, steps, []
         return job, names, steps, list(_settings(spec))
 
-    view, names, steps, settings = ask.look(about(target, work))
+    view, names, steps, settings = ask.run(about(target, work))
     if output.wants_json():
         output.print_json(as_printed(view))
         return
@@ -438,7 +437,9 @@ def cancel(*, what: tuple[str, ...], in_run: str, clean_up: bool, reason: str) -
         held = [job.id for job in jobs if job.reason == old_records.CAUSE]
         running = await _running(client, found) if clean_up and not ended else []
         if not ended:
-            await client.cancel(found.job or found.run, found.run, reason=reason, clean_up=clean_up)
+            await client._session.operations.cancel(
+                found.run, found.job or None, reason=reason, clean_up=clean_up
+            )
         if running:
             output.say(
                 f"note: --clean-up does not apply to {output.some(running)}: a running task gets"
@@ -465,7 +466,9 @@ def cancel(*, what: tuple[str, ...], in_run: str, clean_up: bool, reason: str) -
 
 
 async def _running(client: AsyncClient, target: Target) -> list[str]:
-    jobs = await client._read(ListJobs(run=RunId(target.run), state="RUNNING"), list[JobView])
+    jobs = await client._session.read(
+        ListJobs(run=RunId(target.run), state="RUNNING"), list[JobView]
+    )
     return [job.id for job in jobs if job.live and target.job in ("", job.id)]
 
 
@@ -481,14 +484,14 @@ def _held_note(target: Target, held: Sequence[str], *, clean_up: bool) -> str:
 
 async def _suspended(client: AsyncClient, target: Target, *, state: str) -> list[JobView]:
     """Return those of the target's first jobs in that state that `--clean-up` concerns."""
-    jobs = await client._read(ListJobs(run=RunId(target.run), state=state), list[JobView])
+    jobs = await client._session.read(ListJobs(run=RunId(target.run), state=state), list[JobView])
     named = (job for job in jobs if not target.job or job.id == target.job)
     return [job for job in named if job.history and job.history[-1].cause == SUSPENDED]
 
 
 async def _check_not_a_pipeline(client: AsyncClient, job: Target) -> None:
     """A script means the job by a lone name. A person may mean the active run of that name."""
-    others = [one for one in await active_runs_named(client, job.job) if one != job.run]
+    others = [one for one in await active_runs_named(client._session, job.job) if one != job.run]
     if others:
         text = f"{job.job!r} is a job of run {job.run}, and also the name of run {others[0]}"
         if sys.stdin.isatty():

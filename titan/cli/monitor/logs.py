@@ -23,7 +23,7 @@ from titan.sdk.names import Target, is_settled
 
 if TYPE_CHECKING:
     from titan.api.jobs import JobView
-    from titan.sdk.reading import ReadingClient
+    from titan.sdk import AsyncClient
 
 _READ_AT_ONCE: Final = 16  # logs of a run
 
@@ -91,12 +91,12 @@ def logs(
                 "--follow requires a single job and no filters", hint="pipe it through grep"
             )
 
-    async def work(client: ReadingClient, target: Target, known: JobView | None) -> None:
+    async def work(client: AsyncClient, target: Target, known: JobView | None) -> None:
         if not target.job:
-            await _print_all(client, target.run, only, jobs=await client.list_jobs(target.run))
+            await _print_all(client, target.run, only, jobs=await client._session.jobs(target.run))
             return
         found = known or await found_job(client, target)
-        if (items := await client._items_of(found)) is not None:
+        if (items := await client._session.logs.items_of(found)) is not None:
             if follow or previous or rank or attempt is not None:
                 item = f"{shlex.quote(items[0].id)} …" if items else "ITEM …, once it has items"
                 raise UserError(
@@ -128,18 +128,18 @@ def logs(
                 err=True,
             )
 
-    async def resolved(client: ReadingClient) -> None:
+    async def resolved(client: AsyncClient) -> None:
         target, known = await resolve_with_job(client, typed, may_be_run=may_be_run)
         check(target)
         await about(target, lambda _: work(client, target, known))(client)
 
     if is_settled(typed, may_be_run=may_be_run):
         check(typed)
-    ask.look(resolved)
+    ask.run(resolved)
 
 
 async def _print(
-    client: ReadingClient,
+    client: AsyncClient,
     job: JobView,
     attempt: int | None,
     only: dict[str, Any],
@@ -150,7 +150,7 @@ async def _print(
     has_any = False
     number = None if attempt is None else assignment_number(job, attempt)
     if only.keys() <= {"rank", "tail"}:
-        pieces = client._log_of(job, attempt=number, **only)
+        pieces = client._session.logs.read(job, attempt=number, **only)
     else:
         pieces = client.jobs.log_bytes(job.id, run=job.run, attempt=number, **only)
     async for piece in pieces:
@@ -161,7 +161,7 @@ async def _print(
     return has_any
 
 
-async def _print_last_words(client: ReadingClient, job: JobView, only: dict[str, Any]) -> None:
+async def _print_last_words(client: AsyncClient, job: JobView, only: dict[str, Any]) -> None:
     """The newest attempt's output, or that of the last one that has written anything."""
     if await _print(client, job, None, only):
         return
@@ -175,7 +175,7 @@ async def _print_last_words(client: ReadingClient, job: JobView, only: dict[str,
 
 
 async def _print_all(
-    client: ReadingClient, run: str, only: dict[str, Any], *, jobs: list[JobView]
+    client: AsyncClient, run: str, only: dict[str, Any], *, jobs: list[JobView]
 ) -> None:
     """Lines of these jobs of a run; outputs that nobody has any more are passed over."""
     from titan.sdk.logs import _Wanted, refuse_expired, whole_lines
@@ -184,7 +184,9 @@ async def _print_all(
     wanted = _Wanted(only["grep"] or "", since_ms, until_ms)
 
     async def begin(job: JobView, rank: int) -> tuple[bytes, AsyncIterator[bytes]]:
-        lines = whole_lines(client._log_of(job, rank=rank, wanted=wanted, tail=only["tail"]))
+        lines = whole_lines(
+            client._session.logs.read(job, rank=rank, wanted=wanted, tail=only["tail"])
+        )
         return await anext(lines, b""), lines
 
     refuse_expired(await client.runs.get(run))

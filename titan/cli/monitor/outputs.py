@@ -73,7 +73,7 @@ def output_command(*, job: tuple[str, ...], in_run: str, is_streamed: bool) -> N
 
 
 async def _of_run(client: AsyncClient, run: str) -> list[dict[str, Any]]:
-    jobs, found = await client.list_jobs(run), []
+    jobs, found = await client._session.jobs(run), []
     read = _read_kept if (await client.runs.get(run)).files_expired else _read
     for at in range(0, len(jobs), _READ_AT_ONCE):
         found += await asyncio.gather(*(read(client, one) for one in jobs[at : at + _READ_AT_ONCE]))
@@ -88,7 +88,7 @@ def _line(found: dict[str, Any]) -> tuple[str, str, str]:
 
 async def _output(client: AsyncClient, job: JobView) -> Any:
     try:
-        value = await client._stored_output(job.id, job.run)
+        value = await client._session.outputs.stored(job.id, job.run)
     except TransientResult as error:
         output.say(str(error), err=True)
         return None
@@ -210,7 +210,7 @@ async def print_items(client: AsyncClient, *, target: Target) -> None:
     """Until the job has finished. Bytes are base64, and arrays are lists."""
     job = await found_job(client, target)
     # A command lacks the user's classes, and prints only plain data.
-    client._cluster.unpickles = False
+    client._session.unpickles = False
     has_told = False
     async for item in client.stream(job.run, job.id):
         if not has_told and list(_bytes_in(item)):  # a line is the item, with no room for a mark

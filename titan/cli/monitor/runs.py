@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+__lazy_modules__ = ["titan.api.activity", "titan.api.printed"]
+
 import contextlib
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
@@ -27,7 +29,6 @@ from titan.sdk.names import Target
 
 if TYPE_CHECKING:
     from titan.sdk import AsyncClient
-    from titan.sdk.reading import ReadingClient
 
 RUN_STATES = ["PENDING", "RUNNING", "WAITING", "COMPLETED", "FAILED", "CANCELLED"]
 _EXIT_TIMED_OUT = 124  # as timeout(1)
@@ -93,7 +94,7 @@ def list_runs(
 
     since_s = moment(since, option="since")
 
-    async def listed(client: ReadingClient) -> list[RunView]:
+    async def listed(client: AsyncClient) -> list[RunView]:
         return await client.runs.list(
             limit,
             pipeline=name,
@@ -108,7 +109,7 @@ def list_runs(
             dates=dates,
         )
 
-    found = ask.look(listed)
+    found = ask.run(listed)
     if output.wants_json():
         output.print_json([as_printed(run) for run in found])
         return
@@ -116,7 +117,7 @@ def list_runs(
         (name, state, labels, parameters, origin, owner, version, since, until, dates)
     )
     if not is_filtered and any(run.origin == "detached" for run in found):
-        tasks, others = ask.look(lambda client: _grouped(client, limit))
+        tasks, others = ask.run(lambda client: _grouped(client, limit))
         if tasks:
             _print_tasks(tasks)
             if not (found := others):
@@ -146,8 +147,8 @@ def list_runs(
     )
 
 
-async def _grouped(client: ReadingClient, limit: int) -> tuple[list[DetachedTask], list[RunView]]:
-    tasks = await client._read(ListDetachedTasks(), list[DetachedTask])
+async def _grouped(client: AsyncClient, limit: int) -> tuple[list[DetachedTask], list[RunView]]:
+    tasks = await client._session.read(ListDetachedTasks(), list[DetachedTask])
     return tasks[:limit], await client.runs.list(limit, origin=NOT_DETACHED)
 
 
@@ -228,6 +229,6 @@ def wait(*, run: str, timeout_s: float | None) -> int:
             return _EXIT_TIMED_OUT
         if code in (0, EXIT_LEFT) or as_json or not view.is_command:
             return code
-        return tell_end(await client.get_job(view.name, run))
+        return tell_end(await client._session.job(view.name, run))
 
     return ask.run(about(Target(run, ""), work))

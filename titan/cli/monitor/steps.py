@@ -16,7 +16,7 @@ from titan.errors import UserError
 if TYPE_CHECKING:
     from titan.api.jobs import JobView
     from titan.api.steps import StepView
-    from titan.sdk.reading import ReadingClient
+    from titan.sdk import AsyncClient
 
 
 @click.command()
@@ -36,11 +36,11 @@ def steps(*, what: tuple[str, ...], in_run: str) -> None:
     """
     target = target_named(what, in_run=in_run, may_be_run=True)
 
-    async def work(client: ReadingClient) -> tuple[JobView, list[StepView]]:
+    async def work(client: AsyncClient) -> tuple[JobView, list[StepView]]:
         job = await (found_job(client, target) if target.job else _only_job(client, target.run))
         return job, await client.jobs.steps(job.id, run=job.run)
 
-    job, found = ask.look(about(target, work))
+    job, found = ask.run(about(target, work))
     if output.wants_json():
         output.print_json([as_printed(step) for step in found])
     elif any(step.messages for step in found):
@@ -51,10 +51,10 @@ def steps(*, what: tuple[str, ...], in_run: str) -> None:
         output.say(f"job {job.id} has no recorded steps", err=True)
 
 
-async def _only_job(client: ReadingClient, run: str) -> JobView:
+async def _only_job(client: AsyncClient, run: str) -> JobView:
     from titan.sdk.task.children import is_call
 
-    jobs = await client.list_jobs(run)
+    jobs = await client._session.jobs(run)
     jobs = [job for job in jobs if job.attempts] or jobs
     jobs = [job for job in jobs if not is_call(job.id)] or jobs
     if len(jobs) != 1:

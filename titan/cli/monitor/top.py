@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from titan.api.attention import Attention
     from titan.api.fleet import FleetStatus
     from titan.cli.display.screen import Screen
-    from titan.sdk.reading import ReadingClient
+    from titan.sdk import AsyncClient
 
 QUIET_S: Final = 3.0  # without an answer for so long, the picture says so
 
@@ -41,16 +41,16 @@ def top(*, every_s: float) -> None:
       titan top --every 5
     """
     if output.wants_json() or not (is_screen(sys.stdout) and sys.stdin.isatty()):
-        fleet, attention = ask.look(_snapshot)
+        fleet, attention = ask.run(_snapshot)
         if output.wants_json():
             output.print_json(msgspec.structs.asdict(fleet) | {"attention": attention})
         else:
             _print(fleet, attention)
         return
-    ask.look(lambda client: Top(client, every_s=every_s).run())
+    ask.run(lambda client: Top(client, every_s=every_s).run())
 
 
-async def _snapshot(client: ReadingClient) -> tuple[FleetStatus, Attention]:
+async def _snapshot(client: AsyncClient) -> tuple[FleetStatus, Attention]:
     return await client.get_fleet(), await client.get_attention()
 
 
@@ -63,7 +63,7 @@ def _print(fleet: FleetStatus, attention: Attention | None) -> None:
 class Top:
     """A picture that follows the cluster, also from one leader to the next."""
 
-    def __init__(self, client: ReadingClient, *, every_s: float) -> None:
+    def __init__(self, client: AsyncClient, *, every_s: float) -> None:
         self._client = client
         self._every_s = every_s
         self._choice = Choice()

@@ -22,7 +22,6 @@ if TYPE_CHECKING:
     from titan.api.runs import RunView
     from titan.sched.explain_types import Why
     from titan.sdk import AsyncClient
-    from titan.sdk.reading import ReadingClient
 
 
 @click.command()
@@ -59,7 +58,7 @@ def why(*, job: tuple[str, ...], in_run: str) -> None:
         answer = await client.jobs.why(target.job, run=target.run or None)
         if output.wants_json():
             return answer, "", {}
-        command = (await client.get_job(answer.job, answer.run)).command
+        command = (await client._session.job(answer.job, answer.run)).command
         return answer, command, await ask.worker_names(client)
 
     answer, command, names = ask.run(about(target, work))
@@ -72,7 +71,7 @@ def why(*, job: tuple[str, ...], in_run: str) -> None:
 def _date_trigger(pipeline: str) -> TriggerView | None:
     """A date that waits for upstream pipelines has no run yet, so only the trigger knows of it."""
     query = ListTriggers(pipeline=pipeline)
-    found = ask.look(lambda client: client._read(query, list[TriggerView]))
+    found = ask.run(lambda client: client._session.read(query, list[TriggerView]))
     return next((one for one in found if one.spec.on == DATE), None)
 
 
@@ -82,15 +81,15 @@ def _print_dates(pipeline: str, dates: Iterable[DateView]) -> None:
 
 
 def _why_run(target: Target, *, pipeline: str) -> None:
-    async def work(client: ReadingClient) -> tuple[RunView, list[Why], dict[str, str], list[JobId]]:
+    async def work(client: AsyncClient) -> tuple[RunView, list[Why], dict[str, str], list[JobId]]:
         run = await client.runs.get(target.run)
         has_failures = not output.wants_json() and any(state in run.jobs for state in FAILED)
         failed = (
-            [job.id for job in failures(await client.list_jobs(run.id))] if has_failures else []
+            [job.id for job in failures(await client._session.jobs(run.id))] if has_failures else []
         )
         return run, await client.runs.why(run.id), await ask.worker_names(client), failed
 
-    run, answers, names, failed = ask.look(about(target, work))
+    run, answers, names, failed = ask.run(about(target, work))
     trigger = _date_trigger(pipeline) if pipeline else None
     dates = [] if trigger is None else list(trigger.dates)
     if run.dependency is not None and run.dependency not in dates:

@@ -356,7 +356,7 @@ async def _copy(
         async with room:
             file = folder / digest
             try:
-                await client._get(digest, file, gives_up=True)
+                await client._session.blobs.get(digest, file, gives_up=True)
             except (
                 NotFound,
                 Conflict,

@@ -115,7 +115,9 @@ def set_budget(
 
 
 async def _budget_id(client: AsyncClient, text: str, *, pick: Pick) -> str:
-    return text if text.startswith("agent:") else await resolve_run(client, text, pick=pick)
+    return (
+        text if text.startswith("agent:") else await resolve_run(client._session, text, pick=pick)
+    )
 
 
 def _unit(pair: str) -> tuple[str, int]:

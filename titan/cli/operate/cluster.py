@@ -317,11 +317,7 @@ def set_retention(
     async def work(
         client: AsyncClient,
     ) -> tuple[Retention, list[PipelineRetention], list[NamespaceView]]:
-        if is_change and pipeline is not None:
-            await client.set_pipeline_retention(
-                pipeline, runs=runs, keep_s=keep_s, size=size, completed_s=completed_s
-            )
-        elif is_change and name:
+        if is_change and name:
             await client.namespaces.set_retention(
                 name,
                 runs=runs,
@@ -332,19 +328,21 @@ def set_retention(
                 reset=reset,
             )
         elif is_change:
-            await client._limit_cluster(
+            await client.cluster.retention.set(
                 runs=runs,
                 jobs=jobs,
-                keep_s=keep_s,
-                files_s=files_s,
+                for_=keep_s,
+                files_for=files_s,
                 size=size,
-                history_s=history_s,
+                pipeline=pipeline or "",
+                records_for=history_s,
                 reset=reset,
+                completed_for=completed_s,
             )
-        own = await client.list_pipeline_retention()
+        own = await client.cluster.retention._of_pipelines()
         teams = await client.namespaces.list()
         pipelines = [one for one in own if pipeline in (None, one.name)]
-        return await client.get_retention(), pipelines, teams
+        return await client.cluster.retention._of_cluster(), pipelines, teams
 
     policy, pipelines, teams = ask.run(work)
     archived = sum(one.archived_runs for one in teams)

@@ -52,7 +52,7 @@ def remove(*, ids: tuple[str, ...], is_all: bool, worker: str) -> None:
     if is_all == bool(ids) or "" in ids:
         raise UserError("specify either IDs or --all", hint="titan environments list")
     found = ask.run(
-        lambda client: client.remove_environments(None if is_all else ids, worker=worker),
+        lambda client: client.environments._remove(None if is_all else ids, worker=worker),
     )
     if output.wants_json():
         output.print_json(msgspec.to_builtins(found))

@@ -256,7 +256,7 @@ def set_pool(
             options=option_texts(given),
             policy=worker_policy(namespaces, requires_isolation=require_isolation),
         )
-        return str(await client._write(command))
+        return str(await client._session.write(command))
 
     size = f"{workers_min} to {output.counted(workers_max, 'worker')}"
     before = _settings(name)

@@ -59,7 +59,7 @@ def show() -> None:
 @client_options(namespace=False)
 def remove() -> None:
     """Stop including the key ring in backups."""
-    ask.run(lambda client: client.set_recovery_key(""))
+    ask.run(lambda client: client.cluster.recovery_key.delete())
     output.say("new backups do not include the key ring")
 
 
@@ -67,7 +67,7 @@ def hand_over() -> None:
     """Create the recovery key if there is none, and say where it is."""
     from titan.sdk.recovery_keys import KEEP_A_COPY, ensure_recovery_key
 
-    if file := ask.run(ensure_recovery_key)[0]:
+    if file := ask.run(lambda client: ensure_recovery_key(client._session))[0]:
         output.say(f"the recovery key is in {file}\n{KEEP_A_COPY}")
 
 

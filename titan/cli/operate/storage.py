@@ -10,7 +10,7 @@ import msgspec
 
 from titan.api.objects import StorageLocation
 from titan.api.rules import counted
-from titan.api.storage import WHOLE_CLUSTER, StorageView
+from titan.api.storage import WHOLE_CLUSTER, StorageView, budget_command
 from titan.cli import ask, output
 from titan.cli.groups import Group
 from titan.cli.operate import takeover
@@ -69,7 +69,7 @@ def set_budget(*, name: str, memory: str | None, disk: str | None) -> None:
         check_whole_cluster("this is the budget", hint=hint)
 
     async def work(client: AsyncClient) -> list[StorageView]:
-        await client.set_storage_budget(name, memory=memory, disk=disk)
+        await client._session.write(budget_command(name, memory=memory, disk=disk))
         return await client.cluster.storage.get()
 
     _print(ask.run(work))

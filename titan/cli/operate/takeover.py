@@ -33,20 +33,20 @@ async def age_of(client: AsyncClient) -> int:
     async def age(connection: Connection, _left_s: float) -> int:
         return connection.welcome.age
 
-    return await client._transport.retry(age)
+    return await client._session.transport.retry(age)
 
 
 async def beside_original(client: AsyncClient) -> ClusterInfo | None:
     """What the cluster says of itself if it was restored and its original may still run."""
     if not await age_of(client):
         return None
-    info = await client._ask(GetCluster(finds_original=True), ClusterInfo, slow_s=4)
+    info = await client._session.ask(GetCluster(finds_original=True), ClusterInfo, slow_s=4)
     return info if info.original else None
 
 
 async def is_recovery(client: AsyncClient) -> bool:
     """Whether its original served neither at the restore nor now, so that it continues the backups."""
-    info = await client._ask(GetCluster(finds_original=True), ClusterInfo, slow_s=4)
+    info = await client._session.ask(GetCluster(finds_original=True), ClusterInfo, slow_s=4)
     return not (info.original or info.is_drill)
 
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import click
 import msgspec
 
-from titan.api.teams import Claimant, TeamView, unknown_resources
+from titan.api.teams import Claimant, TeamView, team_command, unknown_resources
 from titan.api.workers import WorkerView
 from titan.cli import ask, output, verbs
 from titan.cli.options import client_options
@@ -50,7 +50,9 @@ def set_team(*, name: str, share: int | None, quotas: tuple[str, ...]) -> None:
     """
 
     async def work(client: AsyncClient) -> tuple[TeamView, list[WorkerView]]:
-        await client.set_team(name, share=share, quota=",".join(quotas) if quotas else None)
+        await client._session.write(
+            team_command(name, share=share, quota=",".join(quotas) if quotas else None)
+        )
         workers = await client.workers.list()
         return next(one for one in await client.namespaces.usage() if one.name == name), workers
 

@@ -140,11 +140,13 @@ def finalize(*, allow_older_workers: bool) -> None:
 
 
 async def _survey(client: AsyncClient) -> tuple[Progress, Seen]:
-    await client._transport.cluster_version()  # waits if the leader is about to raise it
+    await client._session.transport.cluster_version()  # waits if the leader is about to raise it
     info, seen = await look(client)
     if seen is None:
         raise Unavailable(outage(info), hint=QUORUM_HINT)
-    is_held = hold_of(version_of(info)) in (await client._read(GetTrust(), TrustView)).barred
+    is_held = (
+        hold_of(version_of(info)) in (await client._session.read(GetTrust(), TrustView)).barred
+    )
     return Progress(info, [one for one in seen.workers if one.state != "lost"], is_held), seen
 
 
@@ -153,7 +155,7 @@ async def _hold(client: AsyncClient) -> tuple[Progress, Seen, Step]:
     if progress.has_old_worker and progress.version == progress.supported == commands.VERSION:
         return progress, seen, progress.next_step()  # The last upgrade is still being finished.
     if not progress.is_held:
-        await client._write(Bar(holder=hold_of(progress.version)))
+        await client._session.write(Bar(holder=hold_of(progress.version)))
         progress, seen = await _survey(client)
     if not progress.is_held:
         raise Conflict(
@@ -181,7 +183,7 @@ async def _roll_back(client: AsyncClient) -> tuple[Progress, Seen, Step]:
 async def _end_hold(client: AsyncClient, progress: Progress) -> None:
     if progress.is_held:
         with contextlib.suppress(NotFound):  # another admin was first
-            await client._write(Bar(holder=hold_of(progress.version), lift=True))
+            await client._session.write(Bar(holder=hold_of(progress.version), lift=True))
 
 
 def _check_finished(progress: Progress, *, allow_older_workers: bool) -> None:

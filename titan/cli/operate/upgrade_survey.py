@@ -51,9 +51,9 @@ class OldWork:
 async def find_old_work(client: AsyncClient) -> OldWork:
     """Look through all namespaces."""
     survey = _Survey()
-    for one in await client._read(ListNamespaces(), list[NamespaceView]):
-        async with type(client)(client._transport.masters, namespace=one.name) as inside:
-            await survey.add(inside._cluster, namespace=one.name)
+    for one in await client._session.read(ListNamespaces(), list[NamespaceView]):
+        async with type(client)(client._session.transport.masters, namespace=one.name) as inside:
+            await survey.add(inside._session, namespace=one.name)
     return survey.found
 
 

@@ -25,7 +25,6 @@ from titan.spec.messages import quantity, resource_name
 if TYPE_CHECKING:
     from titan.api.fleet import FleetStatus
     from titan.sdk import AsyncClient
-    from titan.sdk.reading import ReadingClient
 
 
 @click.group(cls=Group)
@@ -51,11 +50,11 @@ def list_workers() -> None:
 def show() -> None:
     """Print the workers."""
 
-    async def work(client: ReadingClient) -> tuple[list[WorkerView], FleetStatus | None]:
+    async def work(client: AsyncClient) -> tuple[list[WorkerView], FleetStatus | None]:
         workers = await client.workers.list()
         return workers, await _fleet(client) if workers else None
 
-    found, fleet = ask.look(work)
+    found, fleet = ask.run(work)
     found = verbs.selected("workers list", found)
     online = {worker.id for worker in found if worker.state == "online"}
     healths = fleet.workers if fleet is not None else ()
@@ -122,7 +121,7 @@ def _resources(amounts: Mapping[str, int]) -> str:
     return " ".join(f"{name}={amount}" for name, amount in sorted(shown.items()))
 
 
-async def _fleet(client: ReadingClient) -> FleetStatus | None:
+async def _fleet(client: AsyncClient) -> FleetStatus | None:
     try:
         return await client.get_fleet()
     except TitanError:  # the list is useful without it

@@ -44,9 +44,9 @@ async def _deploy(
     labels: Mapping[str, str],
 ) -> int:
     """Save the pipeline with its schedule and triggers as one change. Returns its version."""
-    loaded = await loaded.sealed(client._seal)
+    loaded = await loaded.sealed(client._session.blobs.seal)
     spec = loaded.spec
-    async with client._bundled(loaded) as (bundle, times):
+    async with client._session.submitter.bundled(loaded) as (bundle, times):
         save = save_command(
             spec,
             name=spec.name,
@@ -104,7 +104,9 @@ async def _source_of(client: AsyncClient, saved: PipelineView) -> SourceFile:
     for digest in reversed(saved.digests):
         if digest != saved.bundle:
             with contextlib.suppress(msgspec.DecodeError, NotFound, AccessDenied):
-                return msgspec.msgpack.decode(await client._load(digest), type=SourceFile)
+                return msgspec.msgpack.decode(
+                    await client._session.blobs.load(digest), type=SourceFile
+                )
     return SourceFile(text="", name="")
 
 

@@ -144,7 +144,9 @@ async def plan(client: AsyncClient, steps: Iterable[Step]) -> dict[str, Pipeline
     """Compare the steps with what the cluster has. Nothing is uploaded or changed."""
     plans: dict[str, PipelinePlan] = {}
     for part in _parts(tuple(group) for _, group in groupby(steps, key=name_of)):
-        plans |= await client._read(PlanPipelineChanges(steps=part), dict[str, PipelinePlan])
+        plans |= await client._session.read(
+            PlanPipelineChanges(steps=part), dict[str, PipelinePlan]
+        )
     return plans
 
 
@@ -152,12 +154,14 @@ async def apply(
     client: AsyncClient, steps: Sequence[Step], *, revisions: Mapping[str, str]
 ) -> dict[str, int]:
     """Apply the steps, whose files must be uploaded. Returns the version of each saved pipeline."""
-    await check_setups(client._cluster, (one for one in steps if isinstance(one, SavePipeline)))
+    await check_setups(client._session, (one for one in steps if isinstance(one, SavePipeline)))
     command = ApplyPipelineChanges(steps=tuple(steps), revisions=dict(revisions), owner=owner())
     if len(encode_command(command)) > COMMAND_BYTES_MAX:
         command = await _staged(client, command)
-    timeout_s = max(_LARGE_TIMEOUT_S, client._transport.deadline_s) if command.parts else None
-    results = await client._write(command, timeout_s=timeout_s)
+    timeout_s = (
+        max(_LARGE_TIMEOUT_S, client._session.transport.deadline_s) if command.parts else None
+    )
+    results = await client._session.write(command, timeout_s=timeout_s)
     pairs = zip(steps, results, strict=True)
     return {step.name: int(result) for step, result in pairs if isinstance(step, SavePipeline)}
 
@@ -172,7 +176,7 @@ async def _staged(client: AsyncClient, command: ApplyPipelineChanges) -> ApplyPi
     while some := dict(islice(revisions, _REVISIONS_PER_PART)):
         stages.append(StagePipelineChanges(batch=batch, part=len(stages), steps=(), revisions=some))
     for stage in stages:
-        await client._write(stage)
+        await client._session.write(stage)
     return msgspec.structs.replace(command, steps=(), batch=batch, parts=len(stages), revisions={})
 
 

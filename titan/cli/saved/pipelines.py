@@ -344,7 +344,7 @@ def run(
 
 async def _run_each(client: AsyncClient, commands: list[SubmitSaved], *, detach: bool) -> int:
     """Start the runs of one date. The exit code is 0 only if all complete, or nobody waits for them."""
-    runs, code = [await client._write(command) for command in commands], 0
+    runs, code = [await client._session.write(command) for command in commands], 0
     await _warn_if_not_counted(client, runs[0])
     await say_if_paused(client, runs[0])
     states = {}
@@ -381,7 +381,7 @@ def delete(*, name: str, version: int | None) -> None:
     """
 
     async def work(client: AsyncClient) -> tuple[int, dict[str, list[str]]]:
-        return await client.delete_saved_dag(name, version), await _left_behind(client, name)
+        return await client.pipelines.delete(name, version), await _left_behind(client, name)
 
     count, left = ask.run(among(name, _saved, work))
     text = f"deleted {output.counted(count, 'version')} of {name}"

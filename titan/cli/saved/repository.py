@@ -147,7 +147,7 @@ class Repository:
         if needed := [one for one in missing if self._needs(loaded, one)]:
             raise InvalidSpec(problems=tuple(f"{one}: {missing[one]}" for one in needed))
         if loaded.variables:
-            loaded = ask.run(lambda client: loaded.sealed(client._seal))
+            loaded = ask.run(lambda client: loaded.sealed(client._session.blobs.seal))
         save = save_command(loaded.spec, name=loaded.spec.name, bundle=self._digest(loaded))
         return PipelineFile(path, loaded, save)
 
@@ -163,7 +163,11 @@ class Repository:
 
     def _keep(self, key: Hashable, bundle: Bundle) -> Digest:
         with bundle:
-            whole = ask.run(lambda it: bundle.sealed(it._seal)) if bundle.private else bundle
+            whole = (
+                ask.run(lambda it: bundle.sealed(it._session.blobs.seal))
+                if bundle.private
+                else bundle
+            )
         self._packed[key] = whole.digest, bundle.names
         return whole.digest
 

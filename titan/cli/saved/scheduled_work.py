@@ -53,7 +53,7 @@ def schedule_work(
         project, fields = streams.prepared(work, given, is_attached=False, is_single=True)
         packed = await asyncio.to_thread(pack, [job], project=project)
         with packed.bundle or contextlib.nullcontext():
-            packed = await client._sealed(packed)
+            packed = await client._session.submitter.sealed(packed)
             jobs = tuple(replace(one, **fields) for one in packed.specs)
             spec = PipelineSpec(name=work.name, jobs=checked(work.name, jobs), schedule=when)
             if not asked.name:
@@ -62,11 +62,11 @@ def schedule_work(
                 spec,
                 name=spec.name,
                 bundle=digest_of(packed.bundle),
-                bundle_times=await client._times_of(packed.bundle),
+                bundle_times=await client._session.blobs.times_of(packed.bundle),
                 labels=labels,
                 owner=owner(),
             )
-            await client._upload(packed)
+            await client._session.submitter.upload(packed)
         schedule = SetSchedule(name=spec.name, pipeline=spec.name, spec=when, owner=owner())
         settings = await deploy_notes.settings_of(client, spec.name)
         versions = await pipeline_changes.apply(client, [save, schedule], revisions={})

@@ -401,7 +401,7 @@ def _as_options(settings: list[tuple[str, str]]) -> str:
 
 
 def _spec(**fields: Any) -> ScheduleSpec:
-    from titan.sdk.schedules import read_schedule
+    from titan.sdk.nouns.schedules import read_schedule
 
     if (fields["cron"] is None) == (fields["every"] is None):
         raise click.UsageError("specify either --cron or --every")

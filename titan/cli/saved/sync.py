@@ -260,14 +260,16 @@ async def _upload(client: AsyncClient, files: list[PipelineFile]) -> None:
     """Upload each project once. The other files then go together, so that they share log entries."""
 
     async def upload(file: PipelineFile) -> None:
-        async with client._bundled(file.loaded) as (bundle, _):
+        async with client._session.submitter.bundled(file.loaded) as (bundle, _):
             if bundle != file.save.bundle:
                 raise Conflict(
                     f"the files of {file.path} changed after the plan", reason="file_changed"
                 )
 
     async def upload_source(file: PipelineFile) -> None:
-        async with client._bundled(file.loaded._replace(project_dir=None, files={})):
+        async with client._session.submitter.bundled(
+            file.loaded._replace(project_dir=None, files={})
+        ):
             pass
 
     by_project = {file.save.bundle: file for file in files}

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, BinaryIO
 import click
 import msgspec
 
-from titan.api.security import JoinTokenView
+from titan.api.security import JoinTokenView, ListOwned, OwnedView
 from titan.cli import ask, output, verbs
 from titan.cli.groups import Group
 from titan.cli.options import Decorator, client_options, json_option
@@ -159,7 +159,7 @@ def set_user(
             sso=sso,
             namespaces=namespaces or None,
         )
-        await client._write(command)
+        await client._session.write(command)
         return None if steps_down else await client.users.get(name)  # only admins may read it
 
     if (one := ask.run(work)) is None:
@@ -187,7 +187,7 @@ def set_user(
 @client_options(namespace=False)
 def sign_out(*, name: str) -> None:
     """End a user's dashboard sessions and password logins. `revoke` also ends other certificates."""
-    ask.run(lambda client: client.end_sessions(name))
+    ask.run(lambda client: client.users.logout(name))
     output.say(f"{name} is signed out")
 
 
@@ -337,7 +337,7 @@ def hand_over(*, name: str, to: str, pause: bool) -> None:
     work = _work(_list_owned(name))
     if not work:
         raise NotFound(f"{name} owns no schedules, triggers or live runs")
-    ask.run(lambda client: client.hand_over(name, to=to, pause=pause))
+    ask.run(lambda client: client.users.hand_over(name, new_owner=to, pause=pause))
     if output.wants_json():
         output.print_json({"work": work, "new_owner": to, "paused": pause})
     else:
@@ -357,7 +357,7 @@ def remove(*, name: str, to: str, pause: bool, kept: tuple[str, ...]) -> None:
     Their schedules and triggers keep firing unless you pause them.
     """
     found = _list_owned(name)
-    ask.run(lambda client: client.remove_user(name, to=to, pause=pause, keep_tokens=kept))
+    ask.run(lambda client: client.users.delete(name, new_owner=to, pause=pause, keep_tokens=kept))
     output.say(f"user {name} is deleted")
     for one in found:
         if one.kind == "token":
@@ -376,7 +376,7 @@ def remove(*, name: str, to: str, pause: bool, kept: tuple[str, ...]) -> None:
 
 
 def _list_owned(name: str) -> list[OwnedView]:
-    found = ask.run(lambda client: client.list_owned(name))
+    found = ask.run(lambda client: client._session.read(ListOwned(name=name), list[OwnedView]))
     if len(_work(found)) >= LIST_PAGE_MAX:
         output.say(
             f"note: only the first {LIST_PAGE_MAX:,} schedules, triggers and runs are listed; "
@@ -559,7 +559,7 @@ def revoke(*, token_id: str) -> None:
     """
 
     async def work(client: AsyncClient) -> None:
-        await client.revoke_token(await client.tokens._token_id(token_id))
+        await client.tokens.delete(token_id)
 
     ask.run(work)
     output.say(f"revoked token {token_id}")

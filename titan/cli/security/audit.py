@@ -63,7 +63,7 @@ async def _export(query: ListOrders, client: AsyncClient) -> None:
     with omissions.collected() as lacks:
         while True:
             asked = msgspec.structs.replace(query, before=before, limit=LIST_PAGE_MAX)
-            if not (page := await client._read(asked, list[OrderView])):
+            if not (page := await client._session.read(asked, list[OrderView])):
                 break
             for one in page:
                 output.print_json_line(one)

@@ -87,9 +87,9 @@ def config_of(words: Sequence[str], *, token: str) -> MasterConfig:
 async def _first_tokens(client: AsyncClient, *, about: str = "") -> dict[str, str]:
     """Return new tokens like those in the log of a new cluster. `about` names the masters' one."""
     return {
-        "master": await client.create_join_token("master", uses=0, about=about),
-        "worker": await client.create_join_token("worker", uses=0),
-        "admin": await client.create_join_token("admin"),
+        "master": await client.tokens.create("master", uses=0, name=about),
+        "worker": await client.tokens.create("worker", uses=0),
+        "admin": await client.tokens.create("admin"),
     }
 
 

@@ -69,7 +69,7 @@ def worker_token(data: Path, *, worker_data: Path, peers: Sequence[str]) -> str:
     if _is_valid(Credentials(worker_data / CREDENTIALS), data=data):
         return ""
     return ask_as_master(
-        data, lambda client: client.create_join_token("worker", valid_s=_TOKEN_S), peers=peers
+        data, lambda client: client.tokens.create("worker", ttl=_TOKEN_S), peers=peers
     )
 
 

@@ -221,12 +221,12 @@ async def wait_ready(cluster: LocalCluster, *, stop: asyncio.Event) -> None:
 
 async def _answers_itself(cluster: LocalCluster) -> bool:
     """Another cluster may have taken a port, and answer before the master that wanted it has failed."""
-    from titan.sdk.reading import ReadingClient
+    from titan.sdk import AsyncClient
     from titan.wire.messages import ClusterInfo, GetCluster
 
-    client = ReadingClient(cluster.addresses, deadline=ask.KNOCK_TIMEOUT_S)
+    client = AsyncClient(cluster.addresses, deadline=ask.KNOCK_TIMEOUT_S)
     try:
-        info = await client._ask(GetCluster(), ClusterInfo)
+        info = await client._session.ask(GetCluster(), ClusterInfo)
     except Unavailable:
         return False
     finally:

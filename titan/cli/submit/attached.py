@@ -67,11 +67,13 @@ async def follow_job(
     waiting = asyncio.create_task(_tell_why_it_waits(client, run, job, gate), name="why it waits")
     calls = _Calls(client, run, job, gate)
     echoing = asyncio.create_task(calls.follow(), name="output of calls")
-    updates = client._watch_run(run, jobs=True)
+    updates = client._session.watch_run(run, jobs=True)
     watch = JobWatch(updates, job)
     try:
         if begun := await watch.next_attempt(AttemptId(0)):
-            async for stream, piece in by_stream(client._followed(begun, marks=True, watch=watch)):
+            async for stream, piece in by_stream(
+                client._session.logs.follow(begun, marks=True, watch=watch)
+            ):
                 tail = (tail + piece[-_TAIL_BYTES:])[-_TAIL_BYTES:]
                 await gate.passed()
                 output.print_raw(piece, err=stream == STDERR)
@@ -80,7 +82,7 @@ async def follow_job(
         if watch.run is not None and watch.run.over and sum(watch.run.jobs.values()) > 1:
             await calls.output.finish()
     except BrokenPipeError:  # as a program that runs here would end
-        await client.cancel(run)
+        await client.runs.cancel(run)
         raise
     finally:
         waiting.cancel()
@@ -91,7 +93,7 @@ async def follow_job(
         log_hint(watch.run)
         ended = watch.job
     else:
-        ended = await client.get_job(job, run)
+        ended = await client._session.job(job, run)
     if ended.state == "COMPLETED" and (count := attempts.begun(ended)) > 1:
         text = f"the job took {count} attempts, and each ran it from its start"
         output.say(f"note: {text}; output and effects outside steps may have repeated", err=True)
@@ -125,7 +127,7 @@ class _Calls:
 
     async def follow(self) -> None:
         await asyncio.sleep(_CALLS_AFTER_S)
-        if not self._where[0]._attempt:  # otherwise the run has other jobs too
+        if not self._where[0]._session.attempt:  # otherwise the run has other jobs too
             await self.output.follow()
 
 
@@ -228,7 +230,7 @@ async def _tell_why_it_waits(client: AsyncClient, run: RunId, job: JobId, gate: 
 
 async def until_healthy(client: AsyncClient, run: RunId, job: JobId, *, as_json: bool) -> int:
     """Say where the service is once it answers. One that keeps ending before that is given up: 1."""
-    view = await client.get_job(job, run)
+    view = await client._session.job(job, run)
     ends = 0
     async for change in client.runs.watch(run):
         view = next((one for one in change.jobs if one.id == job), view)
@@ -241,7 +243,7 @@ async def until_healthy(client: AsyncClient, run: RunId, job: JobId, *, as_json:
             said = f"{job} ended with exit code {code}{f': {words}' if words else ''}"
             output.say(f"{said}; restarting it", err=True)
     if view.health == "crash-loop":
-        await client.cancel(run)
+        await client.runs.cancel(run)
         output.say(
             f"{job} will not be restarted; see its log: titan logs {job}{output.here()}",
             err=True,

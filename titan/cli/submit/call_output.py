@@ -32,7 +32,7 @@ class CallOutput:
             return one.id != job and one.group.endswith("()")
 
         self._client, self._run, self._job = client, run, job
-        self._echo = Echo(client._cluster, write=write, is_wanted=is_call)
+        self._echo = Echo(client._session, write=write, is_wanted=is_call)
         self._ended: set[str] = {job}
         self._has_calls = False
         self._turn = asyncio.Lock()
@@ -52,7 +52,7 @@ class CallOutput:
                 await asyncio.gather(watching, return_exceptions=True)
 
     async def _watch(self) -> None:
-        updates = self._client._watch_run(self._run, jobs=False, finished=True)
+        updates = self._client._session.watch_run(self._run, jobs=False, finished=True)
         async with contextlib.aclosing(updates):
             async for change, ended in updates:
                 self._has_calls = sum(change.run.jobs.values()) > 1
@@ -67,11 +67,11 @@ class CallOutput:
     async def finish(self) -> None:
         """The run is over. Shows the calls whose end the watch has not told."""
         try:
-            jobs = await self._client.list_jobs(self._run)
+            jobs = await self._client._session.jobs(self._run)
             printing = (one.id for one in jobs if any(it.log_bytes for it in one.history))
             names = [one for one in printing if one not in self._ended]
             async with contextlib.aclosing(
-                self._client._cluster.result_pages(self._run, names)
+                self._client._session.result_pages(self._run, names)
             ) as pages:
                 async for page in pages:
                     await self._show(page)

@@ -90,7 +90,7 @@ def embedded(*, says: bool = True, worker_options: Sequence[str] = ()) -> Iterat
         cluster.start()
         # While they start, which takes the master longest. The last two are for `stop`.
         _load(
-            "titan.sdk.async_client",
+            "titan.sdk.preload",
             "titan.exec.handover.inheritance",
             "titan.master.providers.local",
         )

@@ -44,7 +44,7 @@ async def follow_to_the_end(
 
 async def _to_the_end(client: AsyncClient, run_id: RunId, gate: Gate, *, as_json: bool) -> int:
     await follow(client, run_id, gate, quiet=as_json)
-    view, jobs = await together(client.runs.get(run_id), client.list_jobs(run_id))
+    view, jobs = await together(client.runs.get(run_id), client._session.jobs(run_id))
     if as_json:
         output.print_json({**as_printed(view), "list": [as_printed(job) for job in jobs]})
     else:

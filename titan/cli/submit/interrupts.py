@@ -60,7 +60,9 @@ async def watched(
     the cluster. A run that does not outlive this command ends with it."""
     if not outlives or not is_asked():
         try:
-            waiting = await client._waits.begin(Wait(run=run))  # this command may be a job's
+            waiting = await client._session.waits.begin(
+                Wait(run=run)
+            )  # this command may be a job's
             waiting.blocks_task = True
             async with waiting.lending():
                 return await watching
@@ -81,7 +83,7 @@ async def watched(
                 _say_left(run)
                 return EXIT_LEFT
             if answer == "e":
-                await client.cancel(run)
+                await client.runs.cancel(run)
         return await task
     finally:
         loop.remove_signal_handler(signal.SIGINT)

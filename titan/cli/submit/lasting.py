@@ -25,7 +25,7 @@ async def save_artifacts(client: AsyncClient) -> None:
     for run in await client.runs.list(LIST_PAGE_MAX):
         folder, written = lasting_folder("artifacts") / run.id, list[Path]()
         for job in dict.fromkeys(one.job for one in await client.runs.artifacts(run.id)):
-            spec = await client._read(GetJobSpec(run=run.id, job=JobId(job)), JobSpec)
+            spec = await client._session.read(GetJobSpec(run=run.id, job=JobId(job)), JobSpec)
             if spec.artifacts_out or (spec.call and spec.call.keeps_files):
                 folder.mkdir(mode=0o700, parents=True, exist_ok=True)
                 written += await client.artifacts.download(run.id, job, to=folder / job)
@@ -33,7 +33,9 @@ async def save_artifacts(client: AsyncClient) -> None:
             if LEFT_FILES not in view.history[-1].finding:  # `titan run` has saved those
                 folder.mkdir(mode=0o700, parents=True, exist_ok=True)
                 try:
-                    written += await client._download_left_files(view, folder / view.id)
+                    written += await client._session.artifacts.download_left_files(
+                        view, folder / view.id
+                    )
                 except NotFound as error:
                     output.say(f"warning: {error}", err=True)
         if written:
@@ -50,5 +52,5 @@ async def save_published(client: AsyncClient) -> None:
         if not one.key.startswith(UPLOADS):  # the program has those files already
             folder = lasting_folder("artifacts") / "published" / one.digest[:16]
             folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-            file = await client.get_artifact(one.key, folder)
+            file = await client._session.artifacts.get(one.key, folder)
             output.say(f"the temporary cluster ends, so {one.key!r} is now in {file}", err=True)

@@ -18,10 +18,12 @@ async def download_run(
     client: AsyncClient, run: str, *, to: Path, together: bool = False
 ) -> list[Path]:
     """Returns the paths written. Expired or private files are an error only if there are no others."""
-    written = await client.download_artifacts(run, to=to, together=together)
+    written = await client._session.artifacts.download(run, to=to, together=together)
     async for job in jobs_with_files_on_worker(client, run):
         try:
-            written += await client._download_left_files(job, to if together else to / job.id)
+            written += await client._session.artifacts.download_left_files(
+                job, to if together else to / job.id
+            )
         except (AccessDenied, NotFound) as error:
             if not written:
                 raise
@@ -36,7 +38,7 @@ async def jobs_with_files_on_worker(client: AsyncClient, run: str) -> AsyncItera
     from titan.sdk.left_files import has_files_on_worker
 
     after = ""
-    while page := await client._read(ListJobs(run=RunId(run), after=after), list[JobView]):
+    while page := await client._session.read(ListJobs(run=RunId(run), after=after), list[JobView]):
         after = page[-1].id
         for job in filter(has_files_on_worker, page):
             yield job

@@ -132,7 +132,7 @@ async def follow_copies(
                     break
             await printing
         except BrokenPipeError:
-            await client.cancel(run)
+            await client.runs.cancel(run)
             raise
         finally:
             printing.cancel()

@@ -125,7 +125,9 @@ class _Outputs(NamedTuple):
 async def _outputs(client: AsyncClient, run: str) -> _Outputs:
     from titan.sdk.artifacts import current_versions
 
-    sets = current_versions(await client._file_sets(RunId(str(run)), "", to_read=False))
+    sets = current_versions(
+        await client._session.artifacts.file_sets(RunId(str(run)), "", to_read=False)
+    )
     files = [(file, one.listing.given) for one in sets for file in one.files]
     writers = Counter(it.path for it, given in files if it.size and not given.is_untouched(it.path))
     return _Outputs(
@@ -167,7 +169,7 @@ async def _download(
     were_here: Sequence[Path],
 ) -> list[Path]:
     async with keeping_replaced(sent=sent, tell=note):
-        return await client._download_files(
+        return await client._session.artifacts.download(
             run, None, pattern, ".", together=together, were_here=were_here
         )
 

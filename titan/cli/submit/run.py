@@ -47,13 +47,14 @@ from titan.cli.targets import complete_run
 from titan.cli.text import Styled
 from titan.errors import InvalidSpec, TitanError, Unavailable, UserError
 from titan.ids import JobId
+from titan.sdk.handles import AsyncRunHandle
 from titan.sdk.names import resolve_run
 from titan.sdk.transport.discovery import chosen_masters, first_masters
 from titan.spec.model import Scalar
 
 if TYPE_CHECKING:
     from titan.project.stat_index import Status
-    from titan.sdk import AsyncClient, AsyncRunHandle
+    from titan.sdk import AsyncClient
     from titan.spec.model import ScheduleSpec
 
 
@@ -477,7 +478,7 @@ def _schedule(cron: str, every: float | None, timezone: str) -> ScheduleSpec | N
         raise UserError("--timezone needs --cron")
     if not (cron or every):
         return None
-    from titan.sdk.schedules import read_schedule
+    from titan.sdk.nouns.schedules import read_schedule
 
     return read_schedule({"cron": cron or None, "every": every, "timezone": timezone or "UTC"})
 
@@ -544,15 +545,16 @@ def _submission(
 
     async def submit(client: AsyncClient) -> AsyncRunHandle:
         if debugging.only:
-            return await client._submit_only(
+            started = await client._session.code.submit_only(
                 file,
                 debugging.only,
-                await resolve_run(client, debugging.inputs_from),
+                await resolve_run(client._session, debugging.inputs_from),
                 parameters,
                 labels,
                 interactive=debugging.tty,
                 date=date,
             )
+            return AsyncRunHandle(client, started)
         run = await client.runs.submit_yaml(
             file, parameters=parameters, labels=labels, no_cache=no_cache, date=date
         )
@@ -568,7 +570,7 @@ async def _is_saved(client: AsyncClient, name: str) -> bool:
     from titan.api.pipelines import GetPipeline, PipelineView
 
     try:
-        await client._read(GetPipeline(name=name), PipelineView)
+        await client._session.read(GetPipeline(name=name), PipelineView)
     except Unavailable:
         raise
     except TitanError:
@@ -667,9 +669,10 @@ def _of_work(
         if debugging.tty:
             how["interactive"] = True
         named = None if items is None else items.items()
-        return await client._submit_copies(
+        run = await client._session.submitter.submit_copies(
             job, named, labels=labels, project=project, streams=how, date=date
         )
+        return AsyncRunHandle(client, run)
 
     def sent() -> Mapping[str, Status]:
         from titan.cli.submit.out_files import sent_files

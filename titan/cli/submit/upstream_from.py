@@ -23,9 +23,9 @@ def require_inputs(file: Path | None, *, namespace: str, date: str | None) -> No
     query = TryUpstream(pipeline=spec.name, trigger=triggers[0], schedule=spec.schedule, date=date)
 
     async def work(client: AsyncClient) -> list[Missing]:
-        masters = client._transport.masters
+        masters = client._session.transport.masters
         async with AsyncClient(masters, namespace=checked_namespace(namespace)) as there:
-            return await there._read(query, list[Missing])
+            return await there._session.read(query, list[Missing])
 
     if found := ask.run(work):
         words = ", ".join(one.words for one in found)

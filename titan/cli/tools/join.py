@@ -169,7 +169,7 @@ async def _until_it_votes(listen: str, *, masters: tuple[str, ...]) -> None:
     while True:
         with contextlib.suppress(TitanError):
             cluster = await ask.with_client(
-                lambda client: client._ask(GetCluster(), ClusterInfo), masters=masters
+                lambda client: client._session.ask(GetCluster(), ClusterInfo), masters=masters
             )
             if any(
                 one.address == listen and one.role != "down" and not one.is_learner

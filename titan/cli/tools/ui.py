@@ -23,7 +23,7 @@ from titan.wire.messages import GetSignInLink, SignInLink
 from titan.wire.socket_owners import caller_of
 
 if TYPE_CHECKING:
-    from titan.sdk.reading import ReadingClient
+    from titan.sdk import AsyncClient
     from titan.wire.messages import MasterInfo
 
 _BROWSER_S: Final = 30  # for a browser to start
@@ -44,16 +44,16 @@ def ui() -> None:
       titan ui
     """
 
-    async def find(client: ReadingClient) -> tuple[str, str]:
+    async def find(client: AsyncClient) -> tuple[str, str]:
         info = await client.cluster.status()
-        url = dashboard_of(info.masters, uses_tls=client._transport.is_safe)
+        url = dashboard_of(info.masters, uses_tls=client._session.transport.is_safe)
         version = max(one.cluster_version for one in info.masters)
-        if client._transport.is_safe and version >= GetSignInLink.since:
-            text = (await client._ask(GetSignInLink(), SignInLink)).text
+        if client._session.transport.is_safe and version >= GetSignInLink.since:
+            text = (await client._session.ask(GetSignInLink(), SignInLink)).text
             return url, text and f"{url}#link={text}"
         return url, ""
 
-    url, link = ask.look(find)
+    url, link = ask.run(find)
     output.report(url, url=url, **{"sign_in_url": link} if link else {})
     if output.wants_json() or not sys.stdout.isatty():
         return

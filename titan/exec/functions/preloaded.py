@@ -21,7 +21,7 @@ from titan.project import import_roots
 from titan.spec.call_marks import GIVEN_VARIABLE
 
 _CLIENT: Final = (
-    "titan.sdk.async_client",
+    "titan.sdk.preload",
     "titan.sdk.task.async_context",
     "titan.sdk.task.steps",
     # Most of what `submit` needs. Its session is left out, because loading it changes direct calls.

@@ -37,7 +37,7 @@ PRELOAD: Final = (
 _CLIENT: Final = tuple(
     (name, ())
     for name in (
-        "titan.sdk.async_client",
+        "titan.sdk.preload",
         "titan.sdk.task.async_context",
         "titan.sdk.task.steps",
         "titan.security.roots",

@@ -11,17 +11,18 @@ from titan.api.files import ArtifactView, DeleteArtifact, ListArtifacts
 from titan.common.moments import Moment, check_moments
 from titan.errors import NotFound, UserError
 from titan.ids import is_run_id
-from titan.limits import LIST_PAGE_MAX
+from titan.sdk.artifacts import UPLOADS
 from titan.sdk.listing import selected
-from titan.sdk.names import Pick
-from titan.sdk.nouns import AsyncNoun
+from titan.sdk.names import Pick, RunName
+from titan.sdk.nouns import M, Noun, verb
 from titan.sdk.replaced_files import keeping_replaced
-from titan.spec.file_names import readable
+from titan.spec.file_names import readable, to_text
 
 
-class AsyncArtifacts(AsyncNoun):
+class Artifacts(Noun[M]):
     """The operations of `titan artifacts`."""
 
+    @verb
     async def list(
         self,
         prefix: str = "",
@@ -32,17 +33,12 @@ class AsyncArtifacts(AsyncNoun):
     ) -> builtins.list[ArtifactView]:
         """Returns the artifacts whose keys start with `prefix`, sorted by key."""
         check_moments(since=since, until=until)
-        found: list[ArtifactView] = []
-        while True:
-            after = found[-1].key if found else ""
-            query = ListArtifacts(prefix=prefix, limit=LIST_PAGE_MAX, after=after)
-            page = await self._client._read(query, list[ArtifactView])
-            found += page
-            if len(page) < LIST_PAGE_MAX:
-                return selected("artifacts list", found, limit=limit, since=since, until=until)
+        found = await self._session.read_all(ListArtifacts(prefix=prefix), ArtifactView)
+        return selected("artifacts list", found, limit=limit, since=since, until=until)
 
+    @verb
     async def get(
-        self, key: str, output: str | os.PathLike[str] | None = None, run: object | None = None
+        self, key: str, output: str | os.PathLike[str] | None = None, run: RunName | None = None
     ) -> Path:
         """Downloads a file and returns its local path, or a run's files and returns their folder.
 
@@ -51,39 +47,43 @@ class AsyncArtifacts(AsyncNoun):
         `output` is a file or folder, by default the current one. A local file whose contents exist
         nowhere else is copied before it is replaced, with a warning. Raises `NotFound`.
         """
-        run = await self._client._run_named(run, Pick.NEWEST)
+        run = await self._session.run_named(run, Pick.NEWEST)
         key, to = str(key), output or "."
         async with keeping_replaced():
             if found := await self._fetch_named(key, to, run):
                 return found
-        whole = "" if run else await self._client._run_named(key, Pick.NEWEST)
+        whole = "" if run else await self._session.run_named(key, Pick.NEWEST)
         if is_run_id(whole) and await self.download(whole, to=to):
             return Path(to)
         raise NotFound(f"no artifact {key!r}", hint="list artifacts with `titan artifacts list`")
 
+    @verb
     async def delete(self, key: str) -> bool:
         """Deletes an artifact. Returns whether it existed."""
-        return bool(await self._client._write(DeleteArtifact(key=key)))
+        return bool(await self._session.write(DeleteArtifact(key=key)))
 
+    @verb
     async def publish(self, key: str, file: str | os.PathLike[str]) -> str:
         """Stores a file under a key and returns its digest.
 
         The artifact replaces any previous one, and is kept until it is replaced or deleted. Inside a
         task, raises `Conflict` if the attempt has been superseded.
         """
-        publication = await self._client._publication(key, file)
-        await self._client._write(publication)
+        publication = await self._session.artifacts.publication(key, file)
+        await self._session.write(publication)
         return publication.digest
 
+    @verb
     async def upload(self, path: str | os.PathLike[str], *, name: str = "") -> str:
         """Uploads a file or project folder and returns its digest.
 
         It is kept under the key `name`, by default `uploads/<its own name>`.
         """
         if await asyncio.to_thread(Path(path).is_dir):
-            return await self._client._upload_folder(path, key=name)
-        return await (self.publish(name, path) if name else self._client.upload_file(path))
+            return await self._session.artifacts.upload_folder(path, key=name)
+        return await self.publish(name or f"{UPLOADS}{to_text(Path(path).name)}", path)
 
+    @verb
     async def upload_folder(self, folder: str | os.PathLike[str], name: str = "") -> str:
         """Bundles a project folder, uploads it and returns its digest.
 
@@ -92,11 +92,12 @@ class AsyncArtifacts(AsyncNoun):
         `uploads/<name>`; the name defaults to the folder's. Raises the errors of
         `titan.project.bundle.bundle_project`, such as `LimitExceeded`.
         """
-        return await self._client._upload_folder(folder, name=name)
+        return await self._session.artifacts.upload_folder(folder, name=name)
 
+    @verb
     async def download(
         self,
-        run: object,
+        run: RunName,
         job: str | None = None,
         pattern: str = "**",
         to: str | os.PathLike[str] = ".",
@@ -109,18 +110,18 @@ class AsyncArtifacts(AsyncNoun):
         named after it, unless `together` is true. A local file whose contents exist nowhere else is
         copied before it is replaced, with a warning.
         """
-        run = await self._client._run_named(run, Pick.NEWEST)
+        run = await self._session.run_named(run, Pick.NEWEST)
         async with keeping_replaced():
-            return await self._client.download_artifacts(run, job, pattern, to, together=together)
+            return await self._session.artifacts.download(run, job, pattern, to, together=together)
 
     async def _fetch_named(
         self, name: str, save_path: str | os.PathLike[str], run: object | None
     ) -> Path | None:
         if not run:
-            return await self._client.fetch_artifact(name, save_path)
+            return await self._session.artifacts.fetch(name, save_path)
         job, colon, inside = readable(name).partition(":")
         if not colon:
             raise UserError(
                 f"{name!r} is not a file of a run", hint="use JOB:PATH, or leave out the run"
             )
-        return await self._client._fetch_output(job, inside, save_path, run)
+        return await self._session.artifacts.fetch_output(job, inside, save_path, run)

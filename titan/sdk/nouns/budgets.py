@@ -6,32 +6,29 @@ import builtins
 from collections.abc import Mapping
 
 from titan.api.budgets import BudgetView, GetBudget, ListBudgets, SetBudget
-from titan.limits import LIST_PAGE_MAX
 from titan.sdk.listing import selected
 from titan.sdk.names import Pick
-from titan.sdk.nouns import AsyncNoun
+from titan.sdk.nouns import M, Noun, verb
 from titan.spec.budgets import BudgetSpec, limit_ms
 from titan.spec.durations import Duration, seconds_of
 
 
-class AsyncBudgets(AsyncNoun):
+class Budgets(Noun[M]):
     """The operations of `titan budgets`."""
 
+    @verb
     async def list(self, *, limit: int | None = None) -> builtins.list[BudgetView]:
         """Returns all budgets, sorted by id."""
-        found: list[BudgetView] = []
-        while True:
-            query = ListBudgets(limit=LIST_PAGE_MAX, after=found[-1].id if found else "")
-            page = await self._client._read(query, list[BudgetView])
-            found += page
-            if len(page) < LIST_PAGE_MAX:
-                return selected("budgets list", found, limit=limit)
+        found = await self._session.read_all(ListBudgets(), BudgetView)
+        return selected("budgets list", found, limit=limit)
 
+    @verb
     async def get(self, budget: object) -> BudgetView:
         """Returns the budget of a run, or of `"agent:<agent run id>"`. Raises `NotFound`."""
-        budget = await self._client._run_named(budget, Pick.NEWEST)
-        return await self._client._read(GetBudget(budget=str(budget)), BudgetView)
+        budget = await self._session.run_named(budget, Pick.NEWEST)
+        return await self._session.read(GetBudget(budget=str(budget)), BudgetView)
 
+    @verb
     async def set(
         self,
         budget: object = None,
@@ -46,7 +43,7 @@ class AsyncBudgets(AsyncNoun):
     ) -> BudgetView:
         """Updates a run's budget, or creates or updates an agent run's budget. Returns the budget.
 
-            await client.budgets.set(agent_run_id="book-1", jobs=500, units={"tokens": 100_000})
+            client.budgets.set(agent_run_id="book-1", jobs=500, units={"tokens": 100_000})
 
         Pass either `budget`, which is a run or a budget ID, or `agent_run_id`.
 
@@ -60,7 +57,7 @@ class AsyncBudgets(AsyncNoun):
 
         Omitted limits are unchanged, and -1 removes a limit. Raises `NotFound` if the run has no budget.
         """
-        budget = await self._client._run_named(budget, Pick.ACTIVE)
+        budget = await self._session.run_named(budget, Pick.ACTIVE)
         wall_s = seconds_of(wall_time, "wall_time")
         cpu_s = seconds_of(cpu_time, "cpu_time")
         if (budget is None) == (agent_run_id is None):
@@ -74,5 +71,5 @@ class AsyncBudgets(AsyncNoun):
             units=dict(units or {}),
             on_limit=on_limit or "",
         )
-        await self._client._write(SetBudget(budget=name, limit=limit))
+        await self._session.write(SetBudget(budget=name, limit=limit))
         return await self.get(name)

@@ -13,30 +13,35 @@ from titan.api.channels import (
     ListNotices,
     NoticeView,
     RemoveChannel,
+    SetChannel,
     TryChannel,
 )
 from titan.common.moments import Moment, check_moments
 from titan.common.polling import Poll
-from titan.errors import NotFound, TimedOut
-from titan.sdk.channels import channel_command
+from titan.errors import NotFound, TimedOut, UserError
+from titan.sdk.caller import several
 from titan.sdk.listing import one_named, rows_needed, selected
-from titan.sdk.nouns import AsyncNoun
+from titan.sdk.nouns import M, Noun, verb
+from titan.spec.channels import why_not_address
 from titan.spec.durations import Duration, seconds_of
+from titan.spec.pace import why_not_timezone
 
 _LOOK_PERIOD_S: Final = 0.2
 
 
-class AsyncChannels(AsyncNoun):
+class Channels(Noun[M]):
     """The operations of `titan channels`."""
 
+    @verb
     async def list(self, *, limit: int | None = None) -> builtins.list[ChannelView]:
         """Returns the notification channels by name, with their subscriptions and delivery status."""
         return selected(
             "channels list",
-            await self._client._read(ListChannels(), list[ChannelView]),
+            await self._session.read(ListChannels(), list[ChannelView]),
             limit=limit,
         )
 
+    @verb
     async def set(
         self,
         name: str,
@@ -60,16 +65,18 @@ class AsyncChannels(AsyncNoun):
 
         Returns the resulting state, as `channels.get` does.
         """
-        command = channel_command(
+        command = _command(
             name, address, on=on, quiet=quiet_hours, digest=digest, timezone=timezone, urgent=urgent
         )
-        await self._client._write(command)
+        await self._session.write(command)
         return await self.get(name)
 
+    @verb
     async def delete(self, name: str) -> None:
         """Deletes a notification channel and its pending notifications. Raises `NotFound`."""
-        await self._client._write(RemoveChannel(name=name))
+        await self._session.write(RemoveChannel(name=name))
 
+    @verb
     async def test(self, name: str, *, timeout: Duration = 30.0) -> NoticeView:
         """Sends a test notification and returns the delivery result.
 
@@ -77,11 +84,11 @@ class AsyncChannels(AsyncNoun):
         `NotFound` or `TimedOut`.
         """
         timeout_s = seconds_of(timeout, "timeout")
-        number = await self._client._write(TryChannel(name=name))
+        number = await self._session.write(TryChannel(name=name))
         poll = Poll(_LOOK_PERIOD_S, timeout_s=None)
         try:
             async with asyncio.timeout(timeout_s):  # unlike `Poll`, it also ends a read that hangs
-                while found := await self._client._read(
+                while found := await self._session.read(
                     ListNotices(number=number), list[NoticeView]
                 ):
                     if found[0].settled_ms:
@@ -93,6 +100,7 @@ class AsyncChannels(AsyncNoun):
             ) from None
         raise NotFound(f"the test notification to {name} was displaced by newer notifications")
 
+    @verb
     async def messages(
         self,
         name: str = "",
@@ -104,9 +112,42 @@ class AsyncChannels(AsyncNoun):
         """Returns sent and pending notifications, newest first."""
         check_moments(since=since, until=until)
         query = ListNotices(channel=name, limit=rows_needed(limit, since, until))
-        found = await self._client._read(query, list[NoticeView])
+        found = await self._session.read(query, list[NoticeView])
         return selected("channels messages", found, limit=limit, since=since, until=until)
 
+    @verb
     async def get(self, name: str) -> ChannelView:
         """Returns one of `list`, given its name. Raises `NotFound`."""
         return one_named("channels list", await self.list(), name)
+
+
+def _command(
+    name: str,
+    address: str,
+    *,
+    on: Mapping[str, Duration] | Sequence[str] | None,
+    quiet: str | None,
+    digest: Duration | None,
+    timezone: str | None,
+    urgent: Sequence[str] | None,
+) -> SetChannel:
+    """See `channels.set`. Raises `UserError`."""
+    if on is not None and not isinstance(on, Mapping):
+        on = dict.fromkeys([on] if isinstance(on, str) else on, 0)
+    if address and (problem := why_not_address(address)):
+        raise UserError(problem)
+    if timezone and (problem := why_not_timezone(timezone)):
+        raise UserError(problem)
+    return SetChannel(
+        name=name,
+        address=address,
+        on=None if on is None else {kind: _delay_ms(one) for kind, one in on.items()},
+        quiet=quiet,
+        digest=digest if isinstance(digest, str | None) else f"{seconds_of(digest):.0f}s",
+        timezone=timezone,
+        urgent=None if urgent is None else several(urgent),
+    )
+
+
+def _delay_ms(given: Duration | None) -> int:
+    return round(seconds_of(given or 0, "on") * 1000)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from titan.config import with_port
-from titan.sdk.nouns import AsyncNoun
+from titan.sdk.nouns import M, Noun, Part, verb
 from titan.wire.messages import (
     AddMaster,
     ClusterInfo,
@@ -17,76 +17,45 @@ from titan.wire.messages import (
 
 if TYPE_CHECKING:
     from titan.sdk.nouns.cluster_settings import (
-        AsyncClusterBackups,
-        AsyncClusterCa,
-        AsyncClusterRecoveryKey,
-        AsyncClusterSso,
+        ClusterBackups,
+        ClusterCa,
+        ClusterRecoveryKey,
+        ClusterSso,
     )
-    from titan.sdk.nouns.storage import AsyncClusterRetention, AsyncClusterStorage
+    from titan.sdk.nouns.storage import ClusterRetention, ClusterStorage
 
 
-class AsyncCluster(AsyncNoun):
+class Cluster(Noun[M]):
     """The operations of `titan cluster`."""
 
-    @property
-    def backups(self) -> AsyncClusterBackups:
-        """The operations of `titan cluster backups`."""
-        from titan.sdk.nouns.cluster_settings import AsyncClusterBackups
+    backups: Part[ClusterBackups[M]] = Part("cluster_settings")
+    ca: Part[ClusterCa[M]] = Part("cluster_settings")
+    recovery_key: Part[ClusterRecoveryKey[M]] = Part("cluster_settings")
+    retention: Part[ClusterRetention[M]] = Part("storage")
+    sso: Part[ClusterSso[M]] = Part("cluster_settings")
+    storage: Part[ClusterStorage[M]] = Part("storage")
 
-        return AsyncClusterBackups(self._client)
-
-    @property
-    def ca(self) -> AsyncClusterCa:
-        """The operations of `titan cluster ca`."""
-        from titan.sdk.nouns.cluster_settings import AsyncClusterCa
-
-        return AsyncClusterCa(self._client)
-
-    @property
-    def recovery_key(self) -> AsyncClusterRecoveryKey:
-        """The operations of `titan cluster recovery-key`."""
-        from titan.sdk.nouns.cluster_settings import AsyncClusterRecoveryKey
-
-        return AsyncClusterRecoveryKey(self._client)
-
-    @property
-    def retention(self) -> AsyncClusterRetention:
-        """The operations of `titan cluster retention`."""
-        from titan.sdk.nouns.storage import AsyncClusterRetention
-
-        return AsyncClusterRetention(self._client)
-
-    @property
-    def sso(self) -> AsyncClusterSso:
-        """The operations of `titan cluster sso`."""
-        from titan.sdk.nouns.cluster_settings import AsyncClusterSso
-
-        return AsyncClusterSso(self._client)
-
-    @property
-    def storage(self) -> AsyncClusterStorage:
-        """The operations of `titan cluster storage`."""
-        from titan.sdk.nouns.storage import AsyncClusterStorage
-
-        return AsyncClusterStorage(self._client)
-
+    @verb
     async def status(self) -> ClusterInfo:
         """Returns the masters and the current leader."""
-        info = await self._client._ask(GetCluster(), ClusterInfo)
-        self._client._transport.learn(info)
+        info = await self._session.ask(GetCluster(), ClusterInfo)
+        self._session.transport.learn(info)
         return info
 
+    @verb
     async def add(self, address: str) -> None:
         """Adds a master that was started with `--join`. It counts once it has caught up."""
         address = with_port(address)
-        await self._client._transport.call(AddMaster(address=address, who=self._client._who))
+        await self._session.transport.call(AddMaster(address=address, who=self._session.who))
 
+    @verb
     async def remove(self, address: str) -> None:
         """Removes a master permanently. Its process exits."""
         address = with_port(address)
-        await self._client._transport.call(RemoveMaster(address=address, who=self._client._who))
+        await self._session.transport.call(RemoveMaster(address=address, who=self._session.who))
 
+    @verb
     async def transfer(self, address: str = "") -> str:
         """Transfers leadership, by default to the most up-to-date master. Returns its address."""
-        order = TransferLeadership(address=address and with_port(address), who=self._client._who)
-        return (await self._client._ask(order, LeaderNamed)).address
+        order = TransferLeadership(address=address and with_port(address), who=self._session.who)
+        return (await self._session.ask(order, LeaderNamed)).address

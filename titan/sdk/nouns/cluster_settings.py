@@ -20,18 +20,18 @@ from titan.api.sign_in import GetSignIn, Grant, Provider, SignInView
 from titan.common.user_log import warn
 from titan.errors import Conflict, UserError
 from titan.sdk.caller import several
-from titan.sdk.nouns import AsyncNoun
+from titan.sdk.nouns import M, Noun, verb
 from titan.sdk.recovery_keys import (
     KEEP_A_COPY,
     copy_own_key,
     create_recovery_key,
     ensure_recovery_key,
+    keyring_status,
+    set_recovery_key,
 )
 from titan.spec.backups import why_not, why_not_times
 from titan.spec.durations import Duration, seconds_of
 from titan.wire.messages import (
-    CheckKeyring,
-    KeyringChecked,
     KeyringStatus,
     Ok,
     PutSignIn,
@@ -41,13 +41,15 @@ from titan.wire.messages import (
 from titan.wire.refusals import refusal
 
 
-class AsyncClusterBackups(AsyncNoun):
+class ClusterBackups(Noun[M]):
     """The operations of `titan cluster backups`."""
 
+    @verb
     async def get(self) -> list[BackupPlanView]:
         """Returns the backup plans by destination, with the next backup time and recent results."""
-        return await self._client._read(ListBackupPlans(), list[BackupPlanView])
+        return await self._session.read(ListBackupPlans(), list[BackupPlanView])
 
+    @verb
     async def set(
         self,
         to: str,
@@ -82,10 +84,10 @@ class AsyncClusterBackups(AsyncNoun):
                 "unused_setting",
                 "the time zone has no effect on an interval; it is for a cron expression",
             )
-        key_file, is_new = await ensure_recovery_key(self._client)
+        key_file, is_new = await ensure_recovery_key(self._session)
         if is_new:
             warn("recovery_key", f"created the recovery key {key_file}; {KEEP_A_COPY}")
-        await self._client._write(
+        await self._session.write(
             PlanBackups(
                 to=to,
                 every_ms=every_ms,
@@ -98,18 +100,21 @@ class AsyncClusterBackups(AsyncNoun):
         )
         return key_file
 
+    @verb
     async def disable(self, to: str) -> None:
         """Deletes a backup plan. Existing backups are kept. Raises `NotFound`."""
-        await self._client._write(DropBackups(to=to))
+        await self._session.write(DropBackups(to=to))
 
 
-class AsyncClusterCa(AsyncNoun):
+class ClusterCa(Noun[M]):
     """The operations of `titan cluster ca`."""
 
+    @verb
     async def get(self) -> list[AuthorityView]:
         """Returns the cluster's CAs with their certificate counts, the signing CA first."""
-        return await self._client._read(ListAuthorities(), list[AuthorityView])
+        return await self._session.read(ListAuthorities(), list[AuthorityView])
 
+    @verb
     async def rotate(self, *, keep_old_for: Duration = 86_400, drop_old: bool = False) -> None:
         """Rotates the certificate authority. Machines and users renew their certificates
         automatically.
@@ -127,20 +132,22 @@ class AsyncClusterCa(AsyncNoun):
             )
         if not drop_old or len(authorities) == 1:
             order = ReplaceAuthority(
-                replaces=authorities[0].digest, keep_ms=int(keep_s * 1000), who=self._client._who
+                replaces=authorities[0].digest, keep_ms=int(keep_s * 1000), who=self._session.who
             )
-            await self._client._ask(order, Ok)
+            await self._session.ask(order, Ok)
         if drop_old:
-            await self._client._write(HurryRotation())
+            await self._session.write(HurryRotation())
 
 
-class AsyncClusterRecoveryKey(AsyncNoun):
+class ClusterRecoveryKey(Noun[M]):
     """The operations of `titan cluster recovery-key`."""
 
+    @verb
     async def get(self) -> KeyringStatus:
         """Returns whether the masters can decrypt every secret, and whether backups include the keys."""
-        return (await self._client._ask(CheckKeyring(), KeyringChecked)).status
+        return await keyring_status(self._session)
 
+    @verb
     async def create(self, output: str | os.PathLike[str], *, replace: bool = False) -> str:
         """Generates a recovery key into the new file `output`, and returns its public half.
 
@@ -154,20 +161,23 @@ class AsyncClusterRecoveryKey(AsyncNoun):
                 return current
             why = f"the cluster already has recovery key {current[:12]}"
             raise Conflict(why, hint="use --replace")
-        return (await create_recovery_key(self._client, Path(output)))[0]
+        return (await create_recovery_key(self._session, Path(output)))[0]
 
+    @verb
     async def delete(self) -> None:
         """Stops including the key ring in backups."""
-        await self._client.set_recovery_key("")
+        await set_recovery_key(self._session, "")
 
 
-class AsyncClusterSso(AsyncNoun):
+class ClusterSso(Noun[M]):
     """The operations of `titan cluster sso`."""
 
+    @verb
     async def get(self) -> SignInView:
         """Returns the single sign-on (SSO) configuration, without the client secret."""
-        return await self._client._read(GetSignIn(), SignInView)
+        return await self._session.read(GetSignIn(), SignInView)
 
+    @verb
     async def set(
         self,
         issuer: str,
@@ -193,12 +203,13 @@ class AsyncClusterSso(AsyncNoun):
         )
         await self._put_sign_in(msgspec.msgpack.encode(provider), secret=client_secret)
 
+    @verb
     async def delete(self) -> None:
         """Disables single sign-on and signs out the users who used it."""
         await self._put_sign_in(b"", secret=None)
 
     async def _put_sign_in(self, provider: bytes, *, secret: str | None) -> None:
-        message = PutSignIn(provider=provider, secret=secret, who=self._client._who)
-        refused = refusal(await self._client._ask(message, WriteDone))
+        message = PutSignIn(provider=provider, secret=secret, who=self._session.who)
+        refused = refusal(await self._session.ask(message, WriteDone))
         if refused is not None:
             raise refused

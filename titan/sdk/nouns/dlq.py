@@ -5,7 +5,6 @@ from __future__ import annotations
 import builtins
 import sys
 from collections.abc import Sequence
-from typing import Any
 
 from msgspec.structs import replace
 
@@ -17,18 +16,19 @@ from titan.api.states import JobState
 from titan.common.moments import Moment, check_moments, timestamp_ms_of
 from titan.errors import Conflict
 from titan.limits import LIST_PAGE_MAX
-from titan.sdk.names import Pick, job_and_run
-from titan.sdk.nouns import AsyncNoun
+from titan.sdk.names import JobName, Pick, RunName, job_and_run
+from titan.sdk.nouns import M, Noun, verb
 
 
-class AsyncDlq(AsyncNoun):
+class Dlq(Noun[M]):
     """The operations of `titan dlq`."""
 
+    @verb
     async def list(
         self,
         limit: int = 100,
         *,
-        run: object = "",
+        run: RunName = "",
         pipeline: str = "",
         since: Moment | None = None,
         until: Moment | None = None,
@@ -41,7 +41,7 @@ class AsyncDlq(AsyncNoun):
         the name of the run, pipeline or job.
         """
         check_moments(since=since, until=until)
-        run = await self._client._run_that_exists(run, Pick.NEWEST)
+        run = await self._session.existing_run(run, Pick.NEWEST)
         query = _query(run, pipeline=pipeline, since=since, error=error, text=text)
         return await self._letters(query, limit=limit, until_ms=timestamp_ms_of(until, "until"))
 
@@ -52,32 +52,38 @@ class AsyncDlq(AsyncNoun):
         after = ""
         while len(found) < limit:
             size = LIST_PAGE_MAX if until_ms else min(LIST_PAGE_MAX, limit - len(found))
-            page = await self._client._read(replace(query, limit=size, after=after), list[DeadView])
+            page = await self._session.read(replace(query, limit=size, after=after), list[DeadView])
             found += [one for one in page if not until_ms or one.died_ms < until_ms]
             if len(page) < size:
                 break
             after = f"{page[-1].run}/{page[-1].job}"
         return found[:limit]
 
-    async def get(self, target: Any = None, job: Any = None, *, run: Any = None) -> JobView:
-        """Returns a job in `run`, by default the newest run that has it. Raises `NotFound`.
+    @verb
+    async def get(
+        self,
+        run_or_job: RunName | JobName | None = None,
+        job: JobName | None = None,
+        *,
+        run: RunName | None = None,
+    ) -> JobView:
+        """Returns a job in `run`, by default the newest run that has it. Raises `NotFound`."""
+        job, run = job_and_run(run_or_job, job, run)
+        run = await self._session.run_named(run, Pick.NEWEST)
+        return await self._session.job(job, run)
 
-        Titan v1's `DAG-` prefix is ignored unless it is part of the job's id.
-
-        `target` is the run if a job follows, and otherwise the job.
-        """
-        job, run = job_and_run(target, job, run)
-        run = await self._client._run_named(run, Pick.NEWEST)
-        return await self._client.get_job(job, run)
-
-    async def replay(self, target: Any = None, job: Any = None, *, run: Any = None) -> None:
-        """Reruns a dead letter in its run, with the descendants that ended because of it.
-
-        `target` is the run if a job follows, and otherwise the job.
-        """
-        job, run = job_and_run(target, job, run)
-        run = await self._client._run_named(run, Pick.ONLY)
-        found = await self._client.get_job(job, run)
+    @verb
+    async def replay(
+        self,
+        run_or_job: RunName | JobName | None = None,
+        job: JobName | None = None,
+        *,
+        run: RunName | None = None,
+    ) -> None:
+        """Reruns a dead letter in its run, with the descendants that ended because of it."""
+        job, run = job_and_run(run_or_job, job, run)
+        run = await self._session.run_named(run, Pick.ONLY)
+        found = await self._session.job(job, run)
         if found.state != JobState.DEAD:
             why = f"job '{found.id}' of run {found.run} is {found.state}, not a dead letter"
             raise Conflict(
@@ -85,10 +91,11 @@ class AsyncDlq(AsyncNoun):
             )
         await self._client.runs.mutate(found.run, [rerun_edit(found.id)])
 
+    @verb
     async def replay_all(
         self,
         *,
-        run: object = "",
+        run: RunName = "",
         pipeline: str = "",
         since: Moment | None = None,
         until: Moment | None = None,
@@ -103,7 +110,7 @@ class AsyncDlq(AsyncNoun):
         If a run refuses, the others are replayed, and `Conflict` (`not_replayed`) is raised.
         """
         check_moments(since=since, until=until)
-        run = await self._client._run_that_exists(run, Pick.ONLY)
+        run = await self._session.existing_run(run, Pick.ONLY)
         query = _query(run, pipeline=pipeline, since=since, error=error, text=text)
         letters = await self._letters(query, until_ms=timestamp_ms_of(until, "until"))
         if dry_run:
@@ -117,7 +124,7 @@ class AsyncDlq(AsyncNoun):
     async def _replay(self, letters: Sequence[DeadView]) -> tuple[int, Sequence[str]]:
         """Return how many are replayed, and the refusals. Those with `left_out` are passed over."""
         wanted = [(one.run, one.job) for one in letters if not one.left_out]
-        return await self._client._cluster.operations.replay(wanted)
+        return await self._session.operations.replay(wanted)
 
 
 def _query(run: object, *, pipeline: str, since: Moment | None, error: str, text: str) -> ListDead:

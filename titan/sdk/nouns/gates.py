@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import builtins
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final
 
 from titan.api.gates import DecideGate, GateView, GetGate, ListGates
 from titan.api.runs import GetRun, RunView
@@ -13,20 +13,21 @@ from titan.errors import Conflict, NotFound
 from titan.sdk.caller import owner, values
 from titan.sdk.gates import Decided
 from titan.sdk.listing import selected
-from titan.sdk.names import Pick, job_and_run, runs_with_job
-from titan.sdk.nouns import AsyncNoun
+from titan.sdk.names import GateName, Pick, RunName, job_and_run, runs_with_job
+from titan.sdk.nouns import M, Noun, verb
 from titan.spec.gates import gate_id
 from titan.spec.model import Scalar
 
 _CANDIDATES_SHOWN: Final = 5
 
 
-class AsyncGates(AsyncNoun):
-    """The operations of `titan gates`."""
+class Gates(Noun[M]):
+    """The operations of `titan gates`. They name a gate as `client.jobs` names a job."""
 
+    @verb
     async def list(
         self,
-        run: object | None = None,
+        run: RunName | None = None,
         *,
         limit: int | None = None,
         since: Moment | None = None,
@@ -35,10 +36,10 @@ class AsyncGates(AsyncNoun):
     ) -> builtins.list[GateView]:
         """Returns up to 1,000 gates that are waiting for approval, newest runs first."""
         check_moments(since=since, until=until)
-        run = await self._client._run_named(run, Pick.NEWEST)
+        run = await self._session.run_named(run, Pick.NEWEST)
         return selected(
             "gates list",
-            await self._client._read(
+            await self._session.read(
                 ListGates(run="" if run is None else str(run)), list[GateView]
             ),
             limit=limit,
@@ -47,22 +48,27 @@ class AsyncGates(AsyncNoun):
             pipeline=pipeline,
         )
 
-    async def get(self, target: Any = None, gate: Any = None, *, run: Any = None) -> GateView:
-        """Returns a gate with its decisions. Raises `NotFound`.
-
-        `target` is the run if a job follows, and otherwise the job.
-        """
-        gate, run = job_and_run(target, gate, run)
-        run = await self._client._run_named(run, Pick.NEWEST)
+    @verb
+    async def get(
+        self,
+        run_or_gate: RunName | GateName | None = None,
+        gate: GateName | None = None,
+        *,
+        run: RunName | None = None,
+    ) -> GateView:
+        """Returns a gate with its decisions. Raises `NotFound`."""
+        gate, run = job_and_run(run_or_gate, gate, run)
+        run = await self._session.run_named(run, Pick.NEWEST)
         query = GetGate(gate=gate, run="" if run is None else str(run))
-        return await self._client._read(query, GateView)
+        return await self._session.read(query, GateView)
 
+    @verb
     async def approve(
         self,
-        target: Any = None,
-        gate: Any = None,
+        run_or_gate: RunName | GateName | None = None,
+        gate: GateName | None = None,
         *,
-        run: Any = None,
+        run: RunName | None = None,
         comment: str = "",
         answers: Mapping[str, Scalar] | None = None,
         by: str | None = None,
@@ -86,11 +92,9 @@ class AsyncGates(AsyncNoun):
         - `Conflict` with the reason `gate_decided` if it is already decided, `not_ready` if it is not
           waiting yet, `ambiguous` if it waits in several runs, or `gate_changed` if a value in `seen`
           has changed.
-
-        `target` is the run if a job follows, and otherwise the job.
         """
-        gate, run = job_and_run(target, gate, run)
-        run = await self._client._run_named(run, Pick.ACTIVE)
+        gate, run = job_and_run(run_or_gate, gate, run)
+        run = await self._session.run_named(run, Pick.ACTIVE)
         fields = values(answers, what="answers")
         return await self._decide(
             gate,
@@ -103,27 +107,25 @@ class AsyncGates(AsyncNoun):
             seen=seen,
         )
 
+    @verb
     async def reject(
         self,
-        target: Any = None,
-        gate: Any = None,
+        run_or_gate: RunName | GateName | None = None,
+        gate: GateName | None = None,
         *,
-        run: Any = None,
+        run: RunName | None = None,
         comment: str = "",
         by: str | None = None,
         approver_role: str = "",
     ) -> Decided:
-        """Rejects a gate, which fails without retries. Raises the same errors as `approve`.
-
-        `target` is the run if a job follows, and otherwise the job.
-        """
-        gate, run = job_and_run(target, gate, run)
-        run = await self._client._run_named(run, Pick.ACTIVE)
+        """Rejects a gate, which fails without retries. Raises the same errors as `approve`."""
+        gate, run = job_and_run(run_or_gate, gate, run)
+        run = await self._session.run_named(run, Pick.ACTIVE)
         return await self._decide(
             gate, run, decision="reject", comment=comment, answers={}, by=by, role=approver_role
         )
 
-    async def _gate_to_decide(self, name: str, run: object | None) -> GateView:
+    async def _gate_to_decide(self, name: str, run: RunName | None) -> GateView:
         """Raises `Conflict` for a bare name that several runs wait at, or that may be a repetition of
         another run's decision."""
         found = await self.get(name, run=run)
@@ -148,7 +150,7 @@ class AsyncGates(AsyncNoun):
         if found.state != "WAITING":
             return ""
         for job in dict.fromkeys((name, gate_id(name))):
-            for one in await runs_with_job(self._client, job):
+            for one in await runs_with_job(self._session, job):
                 if one.run == found.run:
                     break
                 try:
@@ -156,8 +158,8 @@ class AsyncGates(AsyncNoun):
                 except NotFound:
                     continue
                 if any(made.at_ms >= found.opened_ms for made in other.decisions):
-                    own = await self._client._read(GetRun(run=found.run), RunView)
-                    its = await self._client._read(GetRun(run=other.run), RunView)
+                    own = await self._session.read(GetRun(run=found.run), RunView)
+                    its = await self._session.read(GetRun(run=other.run), RunView)
                     is_other = (own.name, own.parameters) != (its.name, its.parameters)
                     if is_other and its.created_ms >= own.created_ms:
                         return (
@@ -169,7 +171,7 @@ class AsyncGates(AsyncNoun):
     async def _decide(
         self,
         gate: object,
-        run: object | None,
+        run: RunName | None,
         *,
         decision: str,
         comment: str,
@@ -193,5 +195,5 @@ class AsyncGates(AsyncNoun):
             seen=values(seen, what="seen"),
             seen_opened_ms=found.opened_ms if was_viewed else 0,
         )
-        state, given, wanted = await self._client._write(command)
+        state, given, wanted = await self._session.write(command)
         return Decided(found.run, found.id, state, given, wanted)

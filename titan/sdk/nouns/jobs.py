@@ -6,7 +6,7 @@ import asyncio
 import builtins
 import codecs
 import os
-from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -19,14 +19,14 @@ from titan.api.steps import ListSteps, StepView
 from titan.common.moments import Moment, check_moments, timestamp_ms_of
 from titan.errors import Conflict, LimitExceeded, TimedOut, UserError
 from titan.ids import AttemptId, RunId, is_run_id
-from titan.limits import EXEC_OUTPUT_BYTES_MAX, LIST_PAGE_MAX, MIB
+from titan.limits import EXEC_OUTPUT_BYTES_MAX, MIB
 from titan.sched.explain_types import Why
 from titan.sdk.edits import RunEdits
 from titan.sdk.jobs.job import TitanJob
 from titan.sdk.listing import selected
 from titan.sdk.logs import _Wanted, refuse_expired, whole_lines
-from titan.sdk.names import Pick, job_and_run
-from titan.sdk.nouns import AsyncNoun
+from titan.sdk.names import JobName, Pick, RunName, job_and_run
+from titan.sdk.nouns import M, Noun, streams, verb
 from titan.sdk.task.context import identity
 from titan.spec.call_marks import PICKLED
 from titan.spec.durations import Duration, seconds_of
@@ -38,12 +38,16 @@ if TYPE_CHECKING:
     from titan.wire.exec_stream import Kind
 
 
-class AsyncJobs(AsyncNoun):
-    """The operations of `titan jobs`."""
+class Jobs(Noun[M]):
+    """The operations of `titan jobs`.
 
+    Name a job as `RUN, JOB`, as `"RUN/JOB"`, or as `JOB` with or without `run=RUN`.
+    """
+
+    @verb
     async def list(
         self,
-        run: object,
+        run: RunName,
         *,
         state: str = "",
         items_of: str = "",
@@ -59,31 +63,34 @@ class AsyncJobs(AsyncNoun):
         up their retries.
         """
         check_moments(since=since, until=until)
-        run = await self._client._run_named(run, Pick.NEWEST)
+        run = await self._session.run_named(run, Pick.NEWEST)
         state = state_named(state, JobState)
         if not items_of and not item and state != "FAILED":
-            found = await self._client.list_jobs(run, state=state)
+            found = await self._session.jobs(run, state=state)
         else:
-            found = await self._client.list_jobs(run)
+            found = await self._session.jobs(run)
             if items_of or item:
                 found = list(fanouts.items_of(found, group=items_of, text=item))
             wanted = (state, "DEAD") if state == "FAILED" else (state,)
             found = [job for job in found if not state or job.state in wanted]
         return selected("jobs list", found, limit=limit, since=since, until=until)
 
-    async def get(self, target: Any = None, job: Any = None, *, run: Any = None) -> JobView:
-        """Returns a job in `run`, by default the newest run that has it. Raises `NotFound`.
+    @verb
+    async def get(
+        self,
+        run_or_job: RunName | JobName | None = None,
+        job: JobName | None = None,
+        *,
+        run: RunName | None = None,
+    ) -> JobView:
+        """Returns a job in `run`, by default the newest run that has it. Raises `NotFound`."""
+        job, run = job_and_run(run_or_job, job, run)
+        run = await self._session.run_named(run, Pick.NEWEST)
+        return await self._session.job(job, run)
 
-        Titan v1's `DAG-` prefix is ignored unless it is part of the job's id.
-
-        `target` is the run if a job follows, and otherwise the job.
-        """
-        job, run = job_and_run(target, job, run)
-        run = await self._client._run_named(run, Pick.NEWEST)
-        return await self._client.get_job(job, run)
-
+    @verb
     async def set(
-        self, run: object, job: str, *, if_revision: int = 0, reason: str = "", **fields: Any
+        self, /, run: RunName, job: str, *, if_revision: int = 0, reason: str = "", **fields: Any
     ) -> int:
         """Updates a job that has not started. Returns the run's new revision.
 
@@ -91,20 +98,21 @@ class AsyncJobs(AsyncNoun):
         `timeout`, `args` and `env`.
         """
         job, run = job_and_run(run, job, None)
-        run = await self._client._run_named(run, Pick.ACTIVE)
+        run = await self._session.run_named(run, Pick.ACTIVE)
         edits = RunEdits().set(job, **fields)
         return await self._client.runs.mutate(run, edits, if_revision=if_revision, reason=reason)
 
+    @verb
     async def add(
         self,
-        run: object,
+        run: RunName,
         jobs: Iterable[TitanJob] | str | os.PathLike[str],
         *,
         if_revision: int = 0,
         reason: str = "",
     ) -> int:
         """Adds jobs, or those of a YAML file, to an active run. Returns the new revision."""
-        run = await self._client._run_named(run, Pick.ACTIVE)
+        run = await self._session.run_named(run, Pick.ACTIVE)
         if isinstance(jobs, str | os.PathLike):
             return await self._client.runs.add_yaml(
                 run, jobs, if_revision=if_revision, reason=reason
@@ -114,37 +122,37 @@ class AsyncJobs(AsyncNoun):
             edits.add(job)
         return await self._client.runs.mutate(run, edits, if_revision=if_revision, reason=reason)
 
+    @verb
     async def wait(
         self,
-        target: Any = None,
-        job: Any = None,
+        run_or_job: RunName | JobName | None = None,
+        job: JobName | None = None,
         timeout: Duration | None = None,
         *,
-        run: Any = None,
+        run: RunName | None = None,
     ) -> str:
         """Waits for a job or gate to finish and returns its state.
 
         `run` defaults to the current task's run, or outside a task to the newest run that has the
         job. Raises `NotFound`, or `TimedOut` after `timeout` seconds.
-
-        `target` is the run if a job follows, and otherwise the job.
         """
         from titan.sdk.results import _job_id
 
-        job, run = job_and_run(target, job, run)
-        run = await self._client._run_named(run, Pick.NEWEST)
+        job, run = job_and_run(run_or_job, job, run)
+        run = await self._session.run_named(run, Pick.NEWEST)
         timeout = seconds_of(timeout)
-        if run is None and self._client._attempt:
+        if run is None and self._session.attempt:
             run = identity().run
-        found = await self._client.get_job(_job_id(job), run)
-        return await self._client._wait_call(found.run, found.id, timeout)
+        found = await self._session.job(_job_id(job), run)
+        return (await self._session.results.end_of(found.run, found.id, timeout)).state
 
+    @verb
     async def logs(
         self,
-        target: Any = None,
-        job: Any = None,
+        run_or_job: RunName | JobName | None = None,
+        job: JobName | None = None,
         *,
-        run: Any = None,
+        run: RunName | None = None,
         attempt: int | None = None,
         rank: int = 0,
         grep: str | None = None,
@@ -165,41 +173,38 @@ class AsyncJobs(AsyncNoun):
 
         Invalid UTF-8 is replaced by U+FFFD. Raises `NotFound`, or `Unavailable` if the log is only on
         a worker that does not reconnect in time.
-
-        `target` is the run if a job follows, and otherwise the job.
         """
         check_moments(since=since, until=until)
-        job, run = job_and_run(target, job, run)
-        run = await self._client._run_named(run, Pick.NEWEST)
+        job, run = job_and_run(run_or_job, job, run)
+        run = await self._session.run_named(run, Pick.NEWEST)
         pieces = self.log_bytes(
             job, run=run, attempt=attempt, rank=rank, grep=grep, since=since, until=until, tail=tail
         )
         return b"".join([piece async for piece in pieces]).decode("utf-8", "replace")
 
+    @streams
     async def follow_logs(
         self,
-        target: Any = None,
-        job: Any = None,
+        run_or_job: RunName | JobName | None = None,
+        job: JobName | None = None,
         *,
-        run: Any = None,
+        run: RunName | None = None,
         rank: int = 0,
         tail: int | None = None,
-    ) -> AsyncIterator[str]:
+    ) -> AsyncGenerator[str, None]:
         """Streams a job's log from the start of its latest attempt until the job finishes.
 
         Waits for the job to start, and continues across retries and failovers without gaps or
         duplicates. If a log is lost with its worker, continues with the next attempt, or raises
         `NotFound` if there is none. With `tail`, it starts that many lines before the current end.
         A `foreach` job has no log of its own, so follow one of its items.
-
-        `target` is the run if a job follows, and otherwise the job.
         """
-        job, run = job_and_run(target, job, run)
-        run = await self._client._run_named(run, Pick.NEWEST)
+        job, run = job_and_run(run_or_job, job, run)
+        run = await self._session.run_named(run, Pick.NEWEST)
         told = AttemptId(0)
         decoder = codecs.getincrementaldecoder("utf-8")("replace")
-        view = await self._client.get_job(str(job), run)
-        async for attempt, piece in self._client._followed(view, rank=rank, tail=tail):
+        view = await self._session.job(str(job), run)
+        async for attempt, piece in self._session.logs.follow(view, rank=rank, tail=tail):
             before = "" if attempt == told else decoder.decode(b"", final=True)
             told = attempt
             if text := before + decoder.decode(piece):
@@ -207,12 +212,13 @@ class AsyncJobs(AsyncNoun):
         if text := decoder.decode(b"", final=True):
             yield text
 
+    @streams
     async def log_bytes(
         self,
-        target: Any = None,
-        job: Any = None,
+        run_or_job: RunName | JobName | None = None,
+        job: JobName | None = None,
         *,
-        run: Any = None,
+        run: RunName | None = None,
         attempt: int | None = None,
         rank: int = 0,
         follow: bool = False,
@@ -220,62 +226,66 @@ class AsyncJobs(AsyncNoun):
         since: Moment | None = None,
         until: Moment | None = None,
         tail: int | None = None,
-    ) -> AsyncIterator[bytes]:
+    ) -> AsyncGenerator[bytes, None]:
         """Yields a job's raw log in chunks, without loading it into memory. See `jobs.logs`.
 
         With `follow`, it behaves like `jobs.follow_logs`, which supports only `tail`.
-
-        `target` is the run if a job follows, and otherwise the job.
         """
         check_moments(since=since, until=until)
-        job, run = job_and_run(target, job, run)
-        run = await self._client._run_named(run, Pick.NEWEST)
-        view = await self._client.get_job(str(job), run)
+        job, run = job_and_run(run_or_job, job, run)
+        run = await self._session.run_named(run, Pick.NEWEST)
+        view = await self._session.job(str(job), run)
         if follow:
-            async for _, piece in self._client._followed(view, rank=rank, tail=tail):
+            async for _, piece in self._session.logs.follow(view, rank=rank, tail=tail):
                 yield piece
             return
         wanted = _Wanted(
             grep or "", timestamp_ms_of(since, "since"), timestamp_ms_of(until, "until")
         )
         has_items = f"{view.id}.0" in view.parents  # It spares other jobs the queries.
-        if has_items and attempt is None and (items := await self._client._items_of(view)):
+        if has_items and attempt is None and (items := await self._session.logs.items_of(view)):
             refuse_expired(await self._client.runs.get(view.run))
             for item in items:
-                pieces = self._client._log_of(item, rank=rank, wanted=wanted, tail=tail)
+                pieces = self._session.logs.read(item, rank=rank, wanted=wanted, tail=tail)
                 async for part in whole_lines(pieces):
                     lines = part.removesuffix(b"\n").split(b"\n") if part else []
                     yield b"".join(b"%b: %b\n" % (item.id.encode(), line) for line in lines)
-        async for piece in self._client._log_of(
+        async for piece in self._session.logs.read(
             view, attempt=attempt, rank=rank, wanted=wanted, tail=tail
         ):
             yield piece
 
-    async def output(self, target: Any = None, job: Any = None, *, run: Any = None) -> Any:
+    @verb
+    async def output(
+        self,
+        run_or_job: RunName | JobName | None = None,
+        job: JobName | None = None,
+        *,
+        run: RunName | None = None,
+    ) -> Any:
         """Returns a job's output, or None if it has none.
 
         For a running job, returns the output set so far. Output that is not JSON is returned as text
         or bytes. Large outputs are downloaded. A function's result is decoded, and unpickled as in
         `future`.
-
-        `target` is the run if a job follows, and otherwise the job.
         """
         from titan.calls.plain_outputs import is_encoded
         from titan.calls.values import decode_result
 
-        job, run = job_and_run(target, job, run)
-        run = await self._client._run_named(run, Pick.NEWEST)
-        value = await self._client._stored_output(job, run)
+        job, run = job_and_run(run_or_job, job, run)
+        run = await self._session.run_named(run, Pick.NEWEST)
+        value = await self._session.outputs.stored(job, run)
         if not isinstance(value, bytes) or not is_encoded(value):
             return value
         if not value.startswith(PICKLED):
             return decode_result(bytearray(value))
-        view = await self._client.get_job(str(job), run)
+        view = await self._session.job(str(job), run)
         if run is None:  # The bytes and the author must be those of one run.
             return await self.output(view.id, run=view.run)
-        return await self._client._results.unpickled(value, run=view.run, job=view.id)
+        return await self._session.results.unpickled(value, run=view.run, job=view.id)
 
-    async def result(self, run: object, job: Any, timeout: Duration | None = None) -> Any:
+    @verb
+    async def result(self, run: RunName, job: Any, timeout: Duration | None = None) -> Any:
         """Waits for a node or job and returns its result.
 
         A node's result has its task's return type. For a job id, the result is the job's output,
@@ -284,60 +294,69 @@ class AsyncJobs(AsyncNoun):
         `TimedOut` after `timeout` seconds.
         """
         job, run = job_and_run(run, job, None)
-        run = await self._client._run_named(run, Pick.NEWEST)
-        return await self._client._results.of(str(run), job, timeout=seconds_of(timeout))
+        run = await self._session.run_named(run, Pick.NEWEST)
+        return await self._session.results.of(str(run), job, timeout=seconds_of(timeout))
 
-    async def why(self, target: Any = None, job: Any = None, *, run: Any = None) -> Why:
+    @verb
+    async def why(
+        self,
+        run_or_job: RunName | JobName | None = None,
+        job: JobName | None = None,
+        *,
+        run: RunName | None = None,
+    ) -> Why:
         """Returns why a job is not running, and the smallest change that would start it.
 
         `run` is a run id or a handle.
-
-        `target` is the run if a job follows, and otherwise the job.
         """
-        job, run = job_and_run(target, job, run)
-        run = await self._client._run_named(run, Pick.NEWEST)
+        job, run = job_and_run(run_or_job, job, run)
+        run = await self._session.run_named(run, Pick.NEWEST)
         in_run = RunId("" if run is None else str(run))
-        answer = await self._client._ask(ExplainJob(job=str(job), run=in_run), JobExplained)
+        answer = await self._session.ask(ExplainJob(job=str(job), run=in_run), JobExplained)
         return msgspec.msgpack.decode(answer.why, type=Why)
 
+    @verb
     async def cancel(
         self,
-        target: Any = None,
-        job: Any = None,
+        run_or_job: RunName | JobName | None = None,
+        job: JobName | None = None,
         *,
-        run: Any = None,
+        run: RunName | None = None,
         reason: str = "",
         clean_up: bool = False,
     ) -> None:
         """Cancels a job and its descendants. Raises `NotFound`.
 
         `clean_up` wakes suspended tasks once more, so that their compensations run.
-
-        `target` is the run if a job follows, and otherwise the job.
         """
-        job, run = job_and_run(target, job, run)
-        run = await self._client._run_named(run, Pick.ACTIVE)
+        job, run = job_and_run(run_or_job, job, run)
+        run = await self._session.run_named(run, Pick.ACTIVE)
         if is_run_id(str(job)):
             raise UserError(
                 "missing job argument", hint="to cancel a whole run: client.runs.cancel"
             )
-        await self._client.cancel(job, run, reason=reason, clean_up=clean_up)
+        found = await self._session.job(str(job), run)
+        await self._session.operations.cancel(found.run, found.id, reason=reason, clean_up=clean_up)
 
+    @verb
     async def retry(
-        self, target: Any = None, job: Any = None, *, run: Any = None, reason: str = ""
+        self,
+        run_or_job: RunName | JobName | None = None,
+        job: JobName | None = None,
+        *,
+        run: RunName | None = None,
+        reason: str = "",
     ) -> None:
-        """Reruns a finished job and the descendants that ended because of it.
+        """Reruns a finished job and the descendants that ended because of it."""
+        job, run = job_and_run(run_or_job, job, run)
+        run = await self._session.run_named(run, Pick.ONLY)
+        found = await self._session.job(job, run)
+        await self._session.operations.retry(found.run, found.id, reason=reason)
 
-        `target` is the run if a job follows, and otherwise the job.
-        """
-        job, run = job_and_run(target, job, run)
-        run = await self._client._run_named(run, Pick.ONLY)
-        found = await self._client.get_job(job, run)
-        await self._client._cluster.operations.retry(found.run, found.id, reason=reason)
-
+    @verb
     async def rerun(
         self,
-        run: object,
+        run: RunName,
         job: str,
         *,
         code: str | os.PathLike[str] | None = None,
@@ -350,39 +369,36 @@ class AsyncJobs(AsyncNoun):
 
         See `runs.rerun` for `code`, `keep_steps`, `start_over` and `old_code`.
         """
-        from titan.sdk.mutations import started_again
-
         job, run = job_and_run(run, job, None)
-        run = await self._client._run_named(run, Pick.ONLY)
-        if job:
-            return await self._client.runs.rerun(
-                run,
-                from_=job,
-                code=code,
-                keep_steps=keep_steps,
-                start_over=start_over,
-                old_code=old_code,
-                reason=reason,
-            )
-        before = await self._client.list_jobs(run)
-        await self._client.rerun_from(run, job, code=code, reason=reason)
-        return started_again(before, await self._client.list_jobs(run))
+        if not job:  # It must not widen to all failed jobs.
+            raise UserError("missing job argument", hint="to rerun a whole run: client.runs.rerun")
+        return await self._client.runs.rerun(
+            run,
+            from_=job,
+            code=code,
+            keep_steps=keep_steps,
+            start_over=start_over,
+            old_code=old_code,
+            reason=reason,
+        )
 
-    async def skip(self, run: object, job: str, *, if_revision: int = 0, reason: str = "") -> int:
+    @verb
+    async def skip(self, run: RunName, job: str, *, if_revision: int = 0, reason: str = "") -> int:
         """Skips a job that has not started or has failed. Returns the run's new revision.
 
         If it has not started, the trigger rules of its children determine whether they run. After a
         failed job, the run continues without it.
         """
         job, run = job_and_run(run, job, None)
-        run = await self._client._run_named(run, Pick.ACTIVE)
+        run = await self._session.run_named(run, Pick.ACTIVE)
         return await self._client.runs.mutate(
             run, RunEdits().skip(job), if_revision=if_revision, reason=reason
         )
 
+    @verb
     async def reroute(
         self,
-        run: object,
+        run: RunName,
         job: str,
         worker_tags: str | Iterable[str] | None = None,
         *,
@@ -396,15 +412,16 @@ class AsyncJobs(AsyncNoun):
         A running job requires `restart`, which stops it and starts it again.
         """
         job, run = job_and_run(run, job, None)
-        run = await self._client._run_named(run, Pick.ACTIVE)
+        run = await self._session.run_named(run, Pick.ACTIVE)
         edits = RunEdits().reroute(job, worker_tags, affinity=affinity, restart=restart)
         return await self._client.runs.mutate(run, edits, if_revision=if_revision, reason=reason)
 
+    @verb
     async def exec(
         self,
-        job: object,
+        job: JobName,
         command: str | Sequence[str | bytes],
-        run: object | None = None,
+        run: RunName | None = None,
         *,
         stdin: str | bytes = b"",
         env: Mapping[str, str] | None = None,
@@ -429,13 +446,13 @@ class AsyncJobs(AsyncNoun):
         from titan.wire.exec_stream import Kind
 
         job, run = job_and_run(None, job, run)
-        run = await self._client._run_named(run, Pick.NEWEST)
+        run = await self._session.run_named(run, Pick.NEWEST)
         timeout = seconds_of(timeout)
         if not command:
             raise UserError("the command is empty")
         try:
             async with asyncio.timeout(timeout):
-                view = await self._client._started_job(await self._client.get_job(str(job), run))
+                view = await self._session.exec.started_job(await self._session.job(str(job), run))
         except TimeoutError:
             raise TimedOut(f"job {job} has not started after {timeout} s") from None
         if not view.live and not reconstruct:
@@ -445,7 +462,7 @@ class AsyncJobs(AsyncNoun):
                 reason="already_over",
             )
         words = ("-c", command) if isinstance(command, str) else command
-        session = await self._client._exec_session(
+        session = await self._session.exec.open(
             view,
             rank=rank,
             argv=tuple(map(os.fsencode, words)),
@@ -464,13 +481,13 @@ class AsyncJobs(AsyncNoun):
                 )
 
         try:
-            end = await self._client._run_session(session, _once(os.fsencode(stdin)), collect)
+            end = await self._session.exec.run(session, _once(os.fsencode(stdin)), collect)
         except Conflict as error:
             # The attempt ended before the command began, but the job may have another.
             is_early = error.reason == "already_over" and not session.started.is_set()
-            if not is_early or (await self._client.get_job(view.id, view.run)).ended_ms:
+            if not is_early or (await self._session.job(view.id, view.run)).ended_ms:
                 raise
-            return await self.exec(
+            again: ExecResult = await self.exec(
                 view.id,
                 command,
                 run=view.run,
@@ -480,41 +497,40 @@ class AsyncJobs(AsyncNoun):
                 rank=rank,
                 reconstruct=reconstruct,
             )
+            return again
         stdout, stderr = map(bytes, output.values())
         return ExecResult(end.code, stdout, stderr, end.timed_out, end.reason, view.attempts)
 
+    @verb
     async def steps(
-        self, target: Any = None, job: Any = None, *, run: Any = None
+        self,
+        run_or_job: RunName | JobName | None = None,
+        job: JobName | None = None,
+        *,
+        run: RunName | None = None,
     ) -> builtins.list[StepView]:
-        """Returns a job's recorded steps in completion order.
+        """Returns a job's recorded steps in completion order."""
+        job, run = job_and_run(run_or_job, job, run)
+        run = await self._session.run_named(run, Pick.NEWEST)
+        view = await self._session.job(str(job), run)
+        return await self._session.read_all(ListSteps(run=view.run, job=view.id), StepView)
 
-        `target` is the run if a job follows, and otherwise the job.
-        """
-        job, run = job_and_run(target, job, run)
-        run = await self._client._run_named(run, Pick.NEWEST)
-        view = await self._client.get_job(str(job), run)
-        found: list[StepView] = []
-        while True:
-            after = found[-1].key if found else ""
-            query = ListSteps(run=view.run, job=view.id, limit=LIST_PAGE_MAX, after=after)
-            page = await self._client._read(query, list[StepView])
-            found += page
-            if len(page) < LIST_PAGE_MAX:
-                return found
-
+    @verb
     async def artifacts(
-        self, target: Any = None, job: Any = None, *, run: Any = None
+        self,
+        run_or_job: RunName | JobName | None = None,
+        job: JobName | None = None,
+        *,
+        run: RunName | None = None,
     ) -> builtins.list[JobFile]:
         """Returns a job's artifacts, sorted by path. Raises `NotFound`.
 
         For a `foreach` job, returns the artifacts of all its instances.
-
-        `target` is the run if a job follows, and otherwise the job.
         """
-        job, run = job_and_run(target, job, run)
-        run = await self._client._run_named(run, Pick.NEWEST)
-        found = await self._client.get_job(str(job), run)
-        return await self._client._all_outputs(found.run, found.id)
+        job, run = job_and_run(run_or_job, job, run)
+        run = await self._session.run_named(run, Pick.NEWEST)
+        found = await self._session.job(str(job), run)
+        return await self._session.artifacts.listed(found.run, found.id)
 
 
 async def _once(data: bytes) -> AsyncIterator[bytes]:

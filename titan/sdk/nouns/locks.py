@@ -5,27 +5,23 @@ from __future__ import annotations
 import builtins
 
 from titan.api.coordination import ListLocks, LockView
-from titan.limits import LIST_PAGE_MAX
 from titan.sdk.listing import one_named, selected
 from titan.sdk.locks import AsyncLock
-from titan.sdk.nouns import AsyncNoun
+from titan.sdk.nouns import M, Noun, blocks_with, verb
+from titan.sdk.sync_client import Lock
 from titan.spec.durations import Duration, seconds_of
 
 
-class AsyncLocks(AsyncNoun):
+class Locks(Noun[M]):
     """The operations of `titan locks`."""
 
+    @verb
     async def list(self, prefix: str = "", *, limit: int | None = None) -> builtins.list[LockView]:
         """Returns the held locks by name, with their holders and number of waiters."""
-        found: list[LockView] = []
-        while True:
-            after = found[-1].name if found else ""
-            query = ListLocks(prefix=prefix, limit=LIST_PAGE_MAX, after=after)
-            page = await self._client._read(query, list[LockView])
-            found += page
-            if len(page) < LIST_PAGE_MAX:
-                return selected("locks list", found, limit=limit)
+        found = await self._session.read_all(ListLocks(prefix=prefix), LockView)
+        return selected("locks list", found, limit=limit)
 
+    @blocks_with(Lock)
     def hold(
         self,
         name: str,
@@ -45,8 +41,9 @@ class AsyncLocks(AsyncNoun):
         """
         ttl_s = seconds_of(ttl, "ttl")
         timeout = seconds_of(timeout)
-        return AsyncLock(self._client, name, ttl_s=ttl_s, timeout=timeout, slots=slots, data=data)
+        return AsyncLock(self._session, name, ttl_s=ttl_s, timeout=timeout, slots=slots, data=data)
 
+    @verb
     async def get(self, name: str) -> LockView:
         """Returns one of `list`, given its name. Raises `NotFound`."""
         return one_named("locks list", await self.list(), name)

@@ -14,23 +14,25 @@ from titan.api.retention import SetNamespaceRetention, size_limit
 from titan.api.teams import LimitsView, ListLimits, RemoveTeam, TeamView, team_command
 from titan.common.user_log import warn_caller
 from titan.sdk.listing import one_named, selected
-from titan.sdk.nouns import AsyncNoun
+from titan.sdk.nouns import M, Noun, verb
 from titan.spec.durations import Duration, seconds_of
 from titan.spec.foreign_words import own_resource
 from titan.wire.messages import AskFleet, FleetSeen
 
 
-class AsyncNamespaces(AsyncNoun):
+class Namespaces(Noun[M]):
     """The operations of `titan namespaces`."""
 
+    @verb
     async def list(self, *, limit: int | None = None) -> builtins.list[NamespaceView]:
         """Returns the namespaces that the caller can access, with a summary of their contents."""
         return selected(
             "namespaces list",
-            await self._client._read(ListNamespaces(), list[NamespaceView]),
+            await self._session.read(ListNamespaces(), list[NamespaceView]),
             limit=limit,
         )
 
+    @verb
     async def set(
         self,
         name: str,
@@ -49,29 +51,34 @@ class AsyncNamespaces(AsyncNoun):
         command = team_command(name, share=share, quota=quotas)
         for warning in filter(None, map(own_resource, command.quota or ())):
             warn_caller("unused_setting", f"quotas: {warning}")
-        await self._client._write(command)
+        await self._session.write(command)
         return {one.name: one for one in await self.list()}.get(name)
 
+    @verb
     async def delete(self, name: str) -> None:
         """Deletes an empty namespace with its share, quotas and audit log.
 
         Raises `NotFound`, or `Conflict` if it is in use or users, tokens, pools or workers name it.
         """
-        await self._client._write(RemoveNamespace(name=name))
+        await self._session.write(RemoveNamespace(name=name))
 
+    @verb
     async def reset(self, name: str) -> bool:
         """Resets a namespace to a share of 1 and no quotas. Returns whether it had custom settings."""
-        return bool(await self._client._write(RemoveTeam(name=name)))
+        return bool(await self._session.write(RemoveTeam(name=name)))
 
+    @verb
     async def usage(self) -> builtins.list[TeamView]:
         """Returns each namespace's share, quotas, usage and queued work, at most one second old."""
-        answer = await self._client._ask(AskFleet(), FleetSeen)
+        answer = await self._session.ask(AskFleet(), FleetSeen)
         return list(msgspec.msgpack.decode(answer.fleet, type=FleetStatus).teams)
 
+    @verb
     async def limits(self) -> LimitsView:
         """Returns this namespace's concurrency keys and rate limits in use, with holders and waiters."""
-        return await self._client._read(ListLimits(), LimitsView)
+        return await self._session.read(ListLimits(), LimitsView)
 
+    @verb
     async def set_retention(
         self,
         name: str,
@@ -93,7 +100,7 @@ class AsyncNamespaces(AsyncNoun):
         """
         keep_s = seconds_of(for_, "for_")
         history_s = seconds_of(records_for, "records_for")
-        await self._client._write(
+        await self._session.write(
             SetNamespaceRetention(
                 name=name,
                 runs_max=runs,
@@ -105,6 +112,7 @@ class AsyncNamespaces(AsyncNoun):
             )
         )
 
+    @verb
     async def get(self, name: str) -> NamespaceView:
         """Returns one of `list`, given its name. Raises `NotFound`."""
         return one_named("namespaces list", await self.list(), name)

@@ -13,13 +13,19 @@ from msgspec.structs import asdict, replace
 
 from titan.api.pipeline_changes import ApplyPipelineChanges
 from titan.api.pipeline_commands import check_count, save_command
-from titan.api.pipelines import GetPipeline, ListPipelines, PipelineView, SavePipeline, SubmitSaved
+from titan.api.pipelines import (
+    DeletePipeline,
+    GetPipeline,
+    ListPipelines,
+    PipelineView,
+    SavePipeline,
+    SubmitSaved,
+)
 from titan.api.runs import ListRuns, RunView
 from titan.common.moments import Moment, check_moments
 from titan.common.user_log import warn, warn_caller
 from titan.errors import InvalidSpec, UserError
 from titan.ids import Digest, new_run_id
-from titan.limits import LIST_PAGE_MAX
 from titan.sdk.caller import (
     Budget,
     budget_of,
@@ -37,7 +43,7 @@ from titan.sdk.idempotency import submit_once
 from titan.sdk.jobs.job import TitanJob
 from titan.sdk.jobs.packing import pack
 from titan.sdk.listing import selected
-from titan.sdk.nouns import AsyncNoun
+from titan.sdk.nouns import M, Noun, starts_run, verb
 from titan.sdk.runs import checked, digest_of
 from titan.sdk.setup_check import check_setups
 from titan.sdk.transport import omissions
@@ -49,9 +55,10 @@ from titan.spec.inputs import declared, read_value, undeclared_among
 from titan.spec.model import GitSource, Input, PipelineSpec
 
 
-class AsyncPipelines(AsyncNoun):
+class Pipelines(Noun[M]):
     """The operations of `titan pipelines`."""
 
+    @verb
     async def list(
         self,
         *,
@@ -62,22 +69,17 @@ class AsyncPipelines(AsyncNoun):
     ) -> builtins.list[PipelineView]:
         """Returns the latest version of every saved pipeline, sorted by name."""
         check_moments(since=since, until=until)
-        found: list[PipelineView] = []
-        while True:
-            after = found[-1].name if found else ""
-            page = await self._client._read(
-                ListPipelines(limit=LIST_PAGE_MAX, after=after), list[PipelineView]
-            )
-            found += page
-            if len(page) < LIST_PAGE_MAX:
-                return selected(
-                    "pipelines list", found, limit=limit, since=since, until=until, search=search
-                )
+        found = await self._session.read_all(ListPipelines(), PipelineView)
+        return selected(
+            "pipelines list", found, limit=limit, since=since, until=until, search=search
+        )
 
+    @verb
     async def get(self, name: str, version: int | None = None) -> PipelineView:
         """Returns a version of a saved pipeline with its jobs. Raises `NotFound`."""
-        return await self._client._read(GetPipeline(name=name, version=version or 0), PipelineView)
+        return await self._session.read(GetPipeline(name=name, version=version or 0), PipelineView)
 
+    @verb
     async def delete(self, name: str, version: int | None = None) -> int:
         """Deletes a saved pipeline with all its versions, or one version. Its runs continue.
 
@@ -85,8 +87,9 @@ class AsyncPipelines(AsyncNoun):
         """
         if version is not None and version < 1:
             raise UserError("versions start at 1", hint="omit the version to delete all of them")
-        return await self._client.delete_saved_dag(name, version)
+        return int(await self._session.write(DeletePipeline(name=name, version=version or 0)))
 
+    @starts_run
     async def run(
         self,
         name: str,
@@ -104,7 +107,7 @@ class AsyncPipelines(AsyncNoun):
     ) -> AsyncRunHandle:
         """Runs a saved pipeline, by default its latest version, and returns the run's handle.
 
-            await client.pipelines.run("etl", parameters={"region": "eu"}, wait=True)
+            client.pipelines.run("etl", parameters={"region": "eu"}, wait=True)
 
         `wait` blocks until the run finishes. `labels` override the saved labels. `no_cache` runs jobs
         even if their results are cached. `idempotency_key` and `date` are as in `runs.submit`.
@@ -127,10 +130,8 @@ class AsyncPipelines(AsyncNoun):
             budget=budget_of(budget),
             labels=labels_of(labels),
         )
-        handle = self._client._handle(
-            await submit_once(
-                self._client._cluster, command, key=idempotency_key, send=self._client._write
-            )
+        handle = self._handle(
+            await submit_once(self._session, command, key=idempotency_key, send=self._session.write)
         )
         if wait:
             await handle.wait(timeout)
@@ -140,6 +141,7 @@ class AsyncPipelines(AsyncNoun):
             )
         return handle
 
+    @verb
     async def set(
         self,
         name: str,
@@ -180,7 +182,7 @@ class AsyncPipelines(AsyncNoun):
             if own is not None:
                 wanted = _with_signature(own, wanted, parameters or {})
             about = description_of(description or graph.description)
-            specs, bundle, times = await self._client._store_graph(graph, program=EACH_RUN)
+            specs, bundle, times = await self._session.calls.store_graph(graph, program=EACH_RUN)
             spec = PipelineSpec(
                 name=name,
                 jobs=specs,
@@ -203,10 +205,10 @@ class AsyncPipelines(AsyncNoun):
                 source=source,
             )
             version = await self._save(command, base_version)
-            self._client._saved_nodes[name] = version, list(graph)
+            self._session.calls.saved_nodes[name] = version, list(graph)
             return version
         if isinstance(jobs, str | os.PathLike):
-            loaded = await self._client._loaded(jobs)
+            loaded = await self._session.submitter.load(jobs)
             check_count(name, len(loaded.spec.jobs))
             wanted = _with_file(loaded.spec, wanted, parameters or {})
             if loaded.spec.schedule is not None or loaded.spec.triggers:
@@ -214,7 +216,7 @@ class AsyncPipelines(AsyncNoun):
             # An edit of the file's text would lose these.
             is_overridden = wanted or limit or rules or concurrency or description
             about = description_of(description) or loaded.spec.description
-            async with self._client._bundled(loaded) as (bundle, times):
+            async with self._session.submitter.bundled(loaded) as (bundle, times):
                 command = save_command(
                     replace(loaded.spec, description=about),
                     name=name,
@@ -230,12 +232,12 @@ class AsyncPipelines(AsyncNoun):
                     source=source,
                 )
             return await self._save(command, base_version)
-        listed = await self._client._with_uploads(jobs)
+        listed = await self._session.submitter.with_uploads(jobs)
         with ExitStack() as files:
             packed = await asyncio.to_thread(pack, listed)
             if packed.bundle is not None:
                 files.enter_context(packed.bundle)
-            packed = await self._client._sealed(packed)
+            packed = await self._session.submitter.sealed(packed)
             spec = PipelineSpec(
                 name=name,
                 jobs=checked(name, packed.specs),
@@ -250,9 +252,10 @@ class AsyncPipelines(AsyncNoun):
             command = save_command(
                 spec, name=name, bundle=digest_of(packed.bundle), owner=owner(), source=source
             )
-            await self._client._upload(packed)
+            await self._session.submitter.upload(packed)
         return await self._save(command, base_version)
 
+    @verb
     async def save(
         self,
         file: str | os.PathLike[str],
@@ -267,6 +270,7 @@ class AsyncPipelines(AsyncNoun):
         name = name or (await asyncio.to_thread(load_pipeline, file)).spec.name
         return await self.set(name, file, labels=labels, base_version=base_version)
 
+    @verb
     async def pause(self, name: str, *, reason: str = "") -> bool:
         """Pauses all runs of a pipeline, also future ones. Running jobs continue. Returns True.
 
@@ -275,26 +279,27 @@ class AsyncPipelines(AsyncNoun):
         await self._need_pipeline(name)
         return await self._client.runs.pause(pipeline=name, reason=reason)
 
+    @verb
     async def resume(self, name: str, *, reason: str = "") -> bool:
         """Removes a pipeline's pause. Returns whether it was paused. Raises `NotFound`."""
         await self._need_pipeline(name)
         return await self._client.runs.resume(pipeline=name, reason=reason)
 
     async def _save(self, command: SavePipeline, base_version: int | None) -> int:
-        await check_setups(self._client._cluster, [command])
+        await check_setups(self._session, [command])
         if base_version is None:
-            return int(await self._client._write(command))
+            return int(await self._session.write(command))
         bases = {command.name: base_version}
         change = ApplyPipelineChanges(steps=(command,), base_versions=bases, owner=command.owner)
-        return int((await self._client._write(change))[0])
+        return int((await self._session.write(change))[0])
 
     async def _need_pipeline(self, name: str) -> None:
         """Raises `NotFound` unless a pause, a run or a saved pipeline has this name."""
         pauses = await self._client.runs.pauses()
         with omissions.said_once(with_deleted=False):
-            runs = await self._client._read(ListRuns(name=name, limit=1), list[RunView])
+            runs = await self._session.read(ListRuns(name=name, limit=1), list[RunView])
         if not name or not (runs or any(one.pipeline == name for one in pauses)):
-            await self._client._read(GetPipeline(name=name), PipelineView)
+            await self._session.read(GetPipeline(name=name), PipelineView)
 
 
 def _graph_of(given: Callable[..., Any] | Pipeline) -> tuple[Pipeline, dict[str, Input] | None]:

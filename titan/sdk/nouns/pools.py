@@ -8,26 +8,28 @@ from collections.abc import Iterable, Mapping, Sequence
 from titan.api.workers import ListPools, PoolView, RemovePool, SetPool, option_texts
 from titan.sdk.caller import several
 from titan.sdk.listing import one_named, selected
-from titan.sdk.nouns import AsyncNoun
+from titan.sdk.nouns import M, Noun, verb
 from titan.spec.durations import Duration, seconds_of
 from titan.spec.values import resources as resources_of
 from titan.spec.worker_policy import worker_policy
 
 
-class AsyncPools(AsyncNoun):
+class Pools(Noun[M]):
     """The operations of `titan pools`."""
 
+    @verb
     async def list(
         self, *, limit: int | None = None, tags: Iterable[str] = ()
     ) -> builtins.list[PoolView]:
         """Returns the autoscaling worker pools."""
         return selected(
             "pools list",
-            await self._client._read(ListPools(), list[PoolView]),
+            await self._session.read(ListPools(), list[PoolView]),
             limit=limit,
             tags=tags,
         )
 
+    @verb
     async def set(
         self,
         name: str,
@@ -71,7 +73,7 @@ class AsyncPools(AsyncNoun):
         cooldown_s = seconds_of(cooldown, "cooldown")
         register_s = seconds_of(register_timeout, "register_timeout")
         time_limit_s = seconds_of(time_limit, "time_limit")
-        await self._client._write(
+        await self._session.write(
             SetPool(
                 name=name,
                 provider=provider,
@@ -94,10 +96,12 @@ class AsyncPools(AsyncNoun):
         )
         return await self.get(name)
 
+    @verb
     async def delete(self, name: str) -> None:
         """Deletes a pool. Its ephemeral workers finish their jobs and exit."""
-        await self._client._write(RemovePool(name=name))
+        await self._session.write(RemovePool(name=name))
 
+    @verb
     async def get(self, name: str) -> PoolView:
         """Returns one of `list`, given its name. Raises `NotFound`."""
         return one_named("pools list", await self.list(), name)

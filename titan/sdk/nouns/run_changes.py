@@ -2,45 +2,69 @@
 
 from __future__ import annotations
 
+__lazy_modules__ = [
+    "titan.api.mutations",
+    "titan.api.operations",
+    "titan.api.repairs",
+    "titan.common.user_log",
+    "titan.sdk.edits",
+    "titan.sdk.repairs",
+]
+
 import asyncio
 import contextlib
 import os
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from titan.api.coordination import SendSignal
+from titan.api.jobs import JobView
 from titan.api.mutations import Add, AnyEdit, Undo
-from titan.api.repairs import ACTIONS, Repair, RepairView
+from titan.api.operations import rerun_edit
+from titan.api.repairs import ACTIONS, Repair, Repaired, RepairRun, RepairView
 from titan.common.moments import Moment, check_moments, timestamp_ms_of
 from titan.common.user_log import warn, warn_caller
 from titan.errors import Conflict, UserError
-from titan.ids import RunId
-from titan.sdk.caller import dates_of, several
+from titan.ids import JobId, RunId
+from titan.sdk.caller import dates_of, owner, several
 from titan.sdk.edits import RunEdits
-from titan.sdk.names import Pick
-from titan.sdk.nouns import AsyncNoun
+from titan.sdk.names import Pick, RunName
+from titan.sdk.nouns import M, Noun, blocks_with, verb
+from titan.sdk.repairs import repairer_of
 from titan.sdk.views import label_filters
 from titan.spec.dates import Day
 from titan.spec.model import Scalar
 
 if TYPE_CHECKING:
     from titan.api.repair_batches import RepairProgress
+    from titan.sdk.sync_client import TitanClient
 
 
-class RunChanges(AsyncNoun):
+@contextlib.contextmanager
+def _edits_block(
+    client: TitanClient, block: contextlib.AbstractAsyncContextManager[RunEdits]
+) -> Iterator[RunEdits]:
+    """An exception stays in the caller's thread, and the block is abandoned."""
+    yield client._call(block.__aenter__())
+    client._call(block.__aexit__(None, None, None))
+
+
+class RunChanges(Noun[M]):
     """The verbs of `client.runs` that change a run."""
 
-    async def cancel(self, run: object, *, reason: str = "", clean_up: bool = False) -> None:
+    @verb
+    async def cancel(self, run: RunName, *, reason: str = "", clean_up: bool = False) -> None:
         """Cancels a run. Raises `NotFound`.
 
         `clean_up` wakes suspended tasks once more, so that their compensations run.
         """
-        run = await self._client._run_named(run, Pick.ACTIVE)
-        await self._client._cluster.operations.cancel(str(run), reason=reason, clean_up=clean_up)
+        run = await self._session.run_named(run, Pick.ACTIVE)
+        await self._session.operations.cancel(str(run), reason=reason, clean_up=clean_up)
 
+    @verb
     async def pause(
         self,
-        run: object | None = None,
+        run: RunName | None = None,
         *,
         pipeline: str = "",
         all: bool = False,  # noqa: A002
@@ -51,12 +75,13 @@ class RunChanges(AsyncNoun):
         Running jobs continue, but no new jobs start. Pausing again replaces the reason. Raises
         `NotFound`, or `UserError` unless exactly one target is given.
         """
-        run = await self._client._run_named(run, Pick.ACTIVE)
+        run = await self._session.run_named(run, Pick.ACTIVE)
         return await self._set_pause(run, pipeline, all, is_paused=True, reason=reason)
 
+    @verb
     async def resume(
         self,
-        run: object | None = None,
+        run: RunName | None = None,
         *,
         pipeline: str = "",
         all: bool = False,  # noqa: A002
@@ -67,12 +92,13 @@ class RunChanges(AsyncNoun):
         Other pauses still apply. Raises `NotFound`, or `UserError` unless exactly one target is
         given.
         """
-        run = await self._client._run_named(run, Pick.ACTIVE)
+        run = await self._session.run_named(run, Pick.ACTIVE)
         return await self._set_pause(run, pipeline, all, is_paused=False, reason=reason)
 
+    @verb
     async def rerun(
         self,
-        run: object,
+        run: RunName,
         *,
         from_: str = "",
         code: str | os.PathLike[str] | None = None,
@@ -100,12 +126,12 @@ class RunChanges(AsyncNoun):
         """
         from titan.sdk.mutations import started_again
 
-        run = await self._client._run_named(run, Pick.ONLY)
+        run = await self._session.run_named(run, Pick.ONLY)
         if latest + (code is not None) + old_code > 1:
             raise UserError("latest, code and old_code are mutually exclusive")
-        before = await self._client.list_jobs(run)
+        before = await self._session.jobs(run)
         if not latest:
-            _, names = await self._client._rerun(
+            _, names = await self._rerun(
                 run,
                 before,
                 from_=from_,
@@ -115,7 +141,7 @@ class RunChanges(AsyncNoun):
                 old_code=old_code,
                 reason=reason,
             )
-            return names or started_again(before, await self._client.list_jobs(run))
+            return list(names) or started_again(before, await self._session.jobs(run))
         found = await self.repair(
             str(run),
             jobs=from_ or (),
@@ -129,14 +155,15 @@ class RunChanges(AsyncNoun):
         for one in found.runs:
             if one.new_run:
                 warn_caller("replaced_run", f"run {one.new_run} replaces {run}: {one.why}")
-                return [job.id for job in await self._client.list_jobs(one.new_run)]
+                return [job.id for job in await self._session.jobs(one.new_run)]
             if keep_steps or one.only_moves:
                 return [*one.jobs, *one.following]
-        return started_again(before, await self._client.list_jobs(run))
+        return started_again(before, await self._session.jobs(run))
 
+    @verb
     async def repair(
         self,
-        runs: object = None,
+        runs: RunName | Iterable[RunName] | None = None,
         *,
         action: str = "rerun",
         pipeline: str = "",
@@ -202,7 +229,7 @@ class RunChanges(AsyncNoun):
         if not given or (dates is not None and not days):
             # A list that came out empty must not widen the selection.
             return RepairView(action=action, dry_run=dry_run, runs=[], refused=[])
-        named = [await self._client._run_named(one, Pick.ONLY) for one in given if one is not None]
+        named = [await self._session.run_named(one, Pick.ONLY) for one in given if one is not None]
         repair = Repair(
             action=action,
             runs=tuple(RunId(str(one)) for one in named),
@@ -227,7 +254,7 @@ class RunChanges(AsyncNoun):
             old_code=old_code,
             clean_up=clean_up,
         )
-        repairer = await self._client._repairer(repair, reason=reason)
+        repairer = await repairer_of(self._session, repair, reason=reason)
         return await repairer.finish(
             await repairer.plan(on_progress=on_progress),
             dry_run=dry_run,
@@ -235,8 +262,9 @@ class RunChanges(AsyncNoun):
             on_progress=on_progress,
         )
 
+    @verb
     async def signal(
-        self, run: object, name: str, payload: Any = None, *, job: str | None = None
+        self, run: RunName, name: str, payload: Any = None, *, job: str | None = None
     ) -> int:
         """Sends a signal to an active run or one of its jobs. Returns the signal's number.
 
@@ -246,19 +274,22 @@ class RunChanges(AsyncNoun):
         """
         from titan.sdk.payloads import json_bytes
 
-        run = await self._client._run_named(run, Pick.ACTIVE)
+        run = await self._session.run_named(run, Pick.ACTIVE)
         data = b"" if payload is None else json_bytes(payload, what="the payload of a signal")
         command = SendSignal(run=RunId(str(run)), job=job or "", name=name, payload=data)
-        return int(await self._client._write(command))
+        return int(await self._session.write(command))
 
-    async def undo(self, run: object, revision: int = 0) -> int:
+    @verb
+    async def undo(self, run: RunName, revision: int = 0) -> int:
         """Undoes a revision, by default the latest. Raises `Conflict` if it cannot be undone."""
-        run = await self._client._run_named(run, Pick.ONLY)
-        return await self.mutate(run, [Undo(revision=revision)])
+        run = await self._session.run_named(run, Pick.ONLY)
+        new: int = await self._session.operations.edit(str(run), [Undo(revision=revision)])
+        return new
 
+    @verb
     async def mutate(
         self,
-        run: object,
+        run: RunName,
         edits: RunEdits | Iterable[AnyEdit],
         *,
         if_revision: int = 0,
@@ -269,31 +300,32 @@ class RunChanges(AsyncNoun):
         Raises `Conflict` (`revision_changed`) if `if_revision` is set and is not the run's revision,
         and `Conflict` or `InvalidSpec` if the edits cannot be applied.
         """
-        run = await self._client._run_named(run, Pick.ACTIVE)
+        run = await self._session.run_named(run, Pick.ACTIVE)
         listed = list(edits.edits if isinstance(edits, RunEdits) else edits)
-        listed = [await self._client._with_exact_name(run, one) for one in listed]
         if isinstance(edits, RunEdits) and edits.jobs:
-            listed.insert(0, Add(jobs=await self._client._prepare(run, edits.jobs)))
-        revision: int = await self._client._cluster.operations.edit(
+            listed.insert(0, Add(jobs=await self._session.submitter.prepare(run, edits.jobs)))
+        revision: int = await self._session.operations.edit(
             str(run), listed, if_revision=if_revision, reason=reason
         )
         if isinstance(edits, RunEdits):
             edits.revision = revision
         return revision
 
+    @blocks_with(_edits_block)
     @contextlib.asynccontextmanager
     async def changing(
-        self, run: object, *, if_revision: int = 0, reason: str = ""
+        self, run: RunName, *, if_revision: int = 0, reason: str = ""
     ) -> AsyncIterator[RunEdits]:
         """Collects edits in a block and applies them atomically on exit, unless the block raises."""
-        run = await self._client._run_named(run, Pick.ACTIVE)
+        run = await self._session.run_named(run, Pick.ACTIVE)
         edits = RunEdits()
         yield edits
         if edits.edits or edits.jobs:
             await self.mutate(run, edits, if_revision=if_revision, reason=reason)
 
+    @verb
     async def add_yaml(
-        self, run: object, path: str | os.PathLike[str], *, if_revision: int = 0, reason: str = ""
+        self, run: RunName, path: str | os.PathLike[str], *, if_revision: int = 0, reason: str = ""
     ) -> int:
         """Adds the jobs in a pipeline YAML file to a run. Returns the new revision.
 
@@ -302,7 +334,7 @@ class RunChanges(AsyncNoun):
         """
         from titan.pipeline_file.loader import load_pipeline
 
-        run = await self._client._run_named(run, Pick.ACTIVE)
+        run = await self._session.run_named(run, Pick.ACTIVE)
         own = (await asyncio.to_thread(load_pipeline, path, open_world=True)).spec.inputs
         has = (await self._client.runs.get(run)).parameters if own else {}
         if lacking := [name for name in own if name not in has]:
@@ -311,8 +343,44 @@ class RunChanges(AsyncNoun):
                 f"added jobs get the run's parameters, which lack {', '.join(lacking)} of {path}; "
                 "give them such values under `env`",
             )
-        added = await self._client._yaml_edit(path)
+        added = await self._session.submitter.yaml_edit(path)
         return await self.mutate(run, [added], if_revision=if_revision, reason=reason)
+
+    async def _rerun(
+        self,
+        run: object,
+        jobs: Iterable[JobView],
+        *,
+        from_: str,
+        code: str | os.PathLike[str] | None,
+        keep_steps: bool,
+        start_over: bool,
+        old_code: bool,
+        reason: str,
+    ) -> tuple[int, Sequence[str]]:
+        """Return the new revision, and the affected jobs if the cluster names them.
+
+        Only a repair takes the options, and gives new code to those of the run's `jobs` that wait.
+        """
+        run, named = RunId(str(run)), (JobId(from_),) if from_ else ()
+        may_move = code is not None and any(job.history and job.state == "PENDING" for job in jobs)
+        if not (keep_steps or start_over or old_code or may_move):
+            new = [] if code is None else [await self._session.code.use(run, code)]
+            return await self.mutate(run, [*new, rerun_edit(from_ or None)], reason=reason), []
+        command = RepairRun(
+            run=run,
+            jobs=named,
+            code=None
+            if code is None
+            else await self._session.code.use(run, code, moves_tasks=True),
+            keep_steps=keep_steps,
+            start_over=start_over,
+            old_code=old_code,
+            by=owner(),
+            note=reason,
+        )
+        done = Repaired(*await self._session.write(command))
+        return done.revision, [*done.jobs, *done.following]
 
     async def _set_pause(
         self,
@@ -325,7 +393,7 @@ class RunChanges(AsyncNoun):
     ) -> bool:
         target = None if run is None else str(run)
         return bool(
-            await self._client._cluster.operations.set_pause(
+            await self._session.operations.set_pause(
                 target, pipeline=pipeline, everything=everything, is_paused=is_paused, reason=reason
             )
         )

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+__lazy_modules__ = ["titan.common.user_log", "titan.sdk.jobs.job"]
+
 import asyncio
 import os
 import time
@@ -22,7 +24,7 @@ from titan.sdk.caller import (
     owner,
 )
 from titan.sdk.jobs.job import TitanJob
-from titan.sdk.nouns import AsyncNoun
+from titan.sdk.nouns import M, Noun, starts_run
 from titan.spec.dates import Day, Parameter, as_texts
 from titan.spec.durations import Duration, seconds_of
 from titan.spec.model import SCHEDULED_TIME, PipelineSpec
@@ -35,9 +37,10 @@ if TYPE_CHECKING:
 _QUICK_JOBS_MAX: Final = 32
 
 
-class RunSubmissions(AsyncNoun):
+class RunSubmissions(Noun[M]):
     """The verbs of `client.runs` that start a run."""
 
+    @starts_run
     async def submit(
         self,
         name: str,
@@ -57,7 +60,7 @@ class RunSubmissions(AsyncNoun):
     ) -> AsyncRunHandle:
         """Submits `jobs` as a new run, uploads their files, and returns the run's handle.
 
-            await client.runs.submit("hello", [TitanJob("greet", command="echo hello")])
+            client.runs.submit("hello", [TitanJob("greet", command="echo hello")])
 
         - `agent_run_id`: groups runs as the stages of one agent run.
         - `parameters`: named values of the run, which jobs get as `TITAN_PARAM_<NAME>`.
@@ -82,7 +85,7 @@ class RunSubmissions(AsyncNoun):
         from titan.sdk.runs import checked, digest_of
 
         limit, tags, rules = budget_of(budget), labels_of(labels), notify_of(notify)
-        listed = await self._client._with_uploads(jobs)
+        listed = await self._session.submitter.with_uploads(jobs)
         with ExitStack() as files:
             whole = (
                 None if project is None or project is False else Project(Path(project), split=True)
@@ -93,7 +96,7 @@ class RunSubmissions(AsyncNoun):
                 packed = await asyncio.to_thread(pack, listed, project=whole)
             if packed.bundle is not None:
                 files.enter_context(packed.bundle)
-            packed = await self._client._sealed(packed)
+            packed = await self._session.submitter.sealed(packed)
             spec = PipelineSpec(
                 name=name,
                 jobs=checked(name, packed.specs),
@@ -108,15 +111,16 @@ class RunSubmissions(AsyncNoun):
                 spec,
                 run=new_run_id(),
                 bundle=digest_of(packed.bundle),
-                bundle_times=await self._client._times_of(packed.bundle),
+                bundle_times=await self._session.blobs.times_of(packed.bundle),
                 agent_run_id=agent_run_id or "",
                 no_cache=no_cache,
                 owner=owner(),
                 date=date_of(date),
             )
-            await self._client._upload(packed)
-        return await self._client._submit(command, key=idempotency_key)
+            await self._session.submitter.upload(packed)
+        return self._handle(await self._session.submitter.submit(command, key=idempotency_key))
 
+    @starts_run
     async def submit_job(
         self,
         job: TitanJob,
@@ -133,6 +137,7 @@ class RunSubmissions(AsyncNoun):
             job.id, [job], labels=labels, idempotency_key=idempotency_key, date=date
         )
 
+    @starts_run
     async def submit_yaml(
         self,
         path: str | os.PathLike[str],
@@ -149,7 +154,7 @@ class RunSubmissions(AsyncNoun):
     ) -> AsyncRunHandle:
         """Submits a pipeline YAML file and returns the run's handle.
 
-            await client.runs.submit_yaml("etl.yaml", parameters={"region": "eu"}, wait=True)
+            client.runs.submit_yaml("etl.yaml", parameters={"region": "eu"}, wait=True)
 
         `wait` blocks until the run finishes. `labels` override those in the file. `no_cache` runs
         jobs even if their results are cached. `idempotency_key` and `date` are as in `runs.submit`.
@@ -161,9 +166,9 @@ class RunSubmissions(AsyncNoun):
 
         timeout = seconds_of(timeout)
         limit, tags = budget_of(budget), labels_of(labels)
-        loaded = await self._client._loaded(path)
+        loaded = await self._session.submitter.load(path)
         now_ms = time.time_ns() // 1_000_000
-        async with self._client._bundled(loaded) as (bundle, times):
+        async with self._session.submitter.bundled(loaded) as (bundle, times):
             command = run_command(
                 loaded.spec,
                 run=new_run_id(),
@@ -180,9 +185,10 @@ class RunSubmissions(AsyncNoun):
                 owner=owner(),
             )
         has_default_time = command.parameters.get(SCHEDULED_TIME) == now_ms
-        handle = await self._client._submit(
+        run = await self._session.submitter.submit(
             command, key=idempotency_key, has_default_time=has_default_time
         )
+        handle = self._handle(run)
         if wait:
             await handle.wait(timeout)
         elif timeout != 300:
@@ -191,6 +197,7 @@ class RunSubmissions(AsyncNoun):
             )
         return handle
 
+    @starts_run
     async def submit_each(
         self,
         job: TitanJob,
@@ -211,10 +218,12 @@ class RunSubmissions(AsyncNoun):
         items = [items] if isinstance(items, str | bytes) else items
         named = items.items() if isinstance(items, Mapping) else enumerate(items, start=1)
         whole = None if project is None or project is False else Project(Path(project))
-        return await self._client._submit_copies(
+        run = await self._session.submitter.submit_copies(
             job, named, labels=labels, project=whole, date=date
         )
+        return self._handle(run)
 
+    @starts_run
     async def submit_only(
         self,
         path: str | os.PathLike[str],
@@ -231,9 +240,10 @@ class RunSubmissions(AsyncNoun):
         Raises `Conflict` if an ancestor has no result in that run.
         """
         names = [jobs] if isinstance(jobs, str) else jobs
-        return await self._client._submit_only(
+        run = await self._session.code.submit_only(
             path, names, str(inputs_from or ""), parameters, labels
         )
+        return self._handle(run)
 
 
 def _is_quick(listed: list[TitanJob]) -> bool:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+__lazy_modules__ = ["titan.sched.explain_types", "titan.sdk.logs"]
+
 import asyncio
 import builtins
-from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Iterable, Mapping, Sequence
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Any, Final
 
@@ -14,16 +16,15 @@ from titan.api.jobs import JobView, ListJobs, newest_attempt
 from titan.api.mutations import GetGraph, GraphView, ListRevisions, RevisionView, VertexView
 from titan.api.pauses import ListPauses, PauseView
 from titan.api.runs import ListRuns, RunView
-from titan.api.waits import Wait
 from titan.common.moments import Moment, check_moments, timestamp_ms_of
-from titan.errors import NotFound, TimedOut, UserError
+from titan.errors import NotFound, UserError
 from titan.ids import RunId
 from titan.limits import LIST_PAGE_MAX, WHY_RUN_JOBS_MAX
 from titan.sched.explain_types import Why
 from titan.sdk.caller import dates_of, several
-from titan.sdk.hints import log_hint
 from titan.sdk.logs import LogLine, _Wanted, lines_of, refuse_expired
-from titan.sdk.names import Pick, Target, resolve
+from titan.sdk.names import Pick, RunName, Target, resolve
+from titan.sdk.nouns import M, streams, verb
 from titan.sdk.nouns.run_changes import RunChanges
 from titan.sdk.nouns.run_submissions import RunSubmissions
 from titan.sdk.transport import omissions
@@ -39,9 +40,10 @@ if TYPE_CHECKING:
 _SEARCHED_AT_ONCE: Final = 16
 
 
-class AsyncRuns(RunSubmissions, RunChanges):
+class Runs(RunSubmissions[M], RunChanges[M]):
     """The operations of `titan runs`."""
 
+    @verb
     async def list(
         self,
         limit: int = 100,
@@ -79,74 +81,57 @@ class AsyncRuns(RunSubmissions, RunChanges):
         days = "" if dates is None else dates_of(dates)
         if dates is not None and not days:
             return []
-        found: list[RunView] = []
+        query = ListRuns(
+            name=pipeline,
+            state=state,
+            agent_run_id=agent_run_id,
+            labels=wanted,
+            parameters=given,
+            origin=origin,
+            owner=owner,
+            version=version,
+            date=days,
+            since_ms=since_ms,
+            until_ms=until_ms,
+        )
         with omissions.said_once(with_deleted=state != PAUSED):
-            while len(found) < limit:
-                size = min(LIST_PAGE_MAX, limit - len(found))
-                query = ListRuns(
-                    limit=size,
-                    before=found[-1].id if found else "",
-                    name=pipeline,
-                    state=state,
-                    agent_run_id=agent_run_id,
-                    labels=wanted,
-                    parameters=given,
-                    origin=origin,
-                    owner=owner,
-                    version=version,
-                    date=days,
-                    since_ms=since_ms,
-                    until_ms=until_ms,
-                )
-                page = await self._client._read(query, list[RunView])
-                found += page
-                if len(page) < size:
-                    break
-        return found
+            return await self._session.read_all(query, RunView, limit=limit)
 
-    async def get(self, run: object) -> RunView:
+    @verb
+    async def get(self, run: RunName) -> RunView:
         """Returns a run. Raises `NotFound`."""
-        run = await self._client._run_named(run, Pick.NEWEST)
-        return await self._client._cluster.run(str(run))
+        run = await self._session.run_named(run, Pick.NEWEST)
+        return await self._session.run(str(run))
 
-    async def wait(self, run: object, timeout: Duration | None = None) -> str:
+    @verb
+    async def wait(self, run: RunName, timeout: Duration | None = None) -> str:
         """Waits for the run to finish and returns its state.
 
         Raises `TimedOut` after `timeout` seconds; the run continues.
         """
-        run = await self._client._run_named(run, Pick.NEWEST)
-        timeout = seconds_of(timeout)
-        try:
-            waiting = await self._client._waits.begin(Wait(run=RunId(str(run))), timeout)
-            updates = self._client._watch_run(run, jobs=False, only=())
-            async with waiting.lending(), aclosing(updates):
-                async for change, _ in updates:
-                    if change.run.over:
-                        log_hint(change.run)
-                        return change.run.state
-                    waiting.has_looked()
-                return (await self.get(run)).state
-        except TimeoutError:
-            raise TimedOut(f"run {run} has not finished after {timeout} s; it continues") from None
+        run = await self._session.run_named(run, Pick.NEWEST)
+        return await self._session.wait_run(str(run), seconds_of(timeout))
 
-    async def watch(self, run: object, *, jobs: bool = True) -> AsyncIterator[RunChange]:
+    @streams
+    async def watch(self, run: RunName, *, jobs: bool = True) -> AsyncGenerator[RunChange, None]:
         """Yields the run and its jobs, then every change until the run finishes. Survives failovers."""
-        run = await self._client._run_named(run, Pick.NEWEST)
-        async with aclosing(self._client._watch_run(run, jobs=jobs)) as updates:
+        run = await self._session.run_named(run, Pick.NEWEST)
+        async with aclosing(self._session.watch_run(run, jobs=jobs)) as updates:
             async for change, _ in updates:
                 yield change
 
-    async def why(self, run: object) -> builtins.list[Why]:
+    @verb
+    async def why(self, run: RunName) -> builtins.list[Why]:
         """Explains the jobs that failed a run or hold it up, without those that only follow them.
 
         Returns a few at most, one for each state and reason.
         """
-        run = await self._client._run_named(run, Pick.NEWEST)
+        run = await self._session.run_named(run, Pick.NEWEST)
         found: dict[str, JobView] = {}
         for state in ("DEAD", "FAILED", "WAITING", "PENDING", "RUNNING", "CANCELLED"):
             if state != "CANCELLED" or not found:
                 query = ListJobs(run=RunId(str(run)), limit=LIST_PAGE_MAX, state=state)
-                found |= {job.id: job for job in await self._client._read(query, list[JobView])}
+                found |= {job.id: job for job in await self._session.read(query, list[JobView])}
         causes: dict[tuple[str, str], JobView] = {}
         for job in found.values():
             if job.attempts or job.state == "WAITING" or found.keys().isdisjoint(job.parents):
@@ -156,22 +141,25 @@ class AsyncRuns(RunSubmissions, RunChanges):
             for job in [*causes.values()][:WHY_RUN_JOBS_MAX]
         ]
 
+    @verb
     async def pauses(self) -> builtins.list[PauseView]:
         """Returns the active pauses, oldest first."""
-        return await self._client._read(ListPauses(), list[PauseView])
+        return await self._session.read(ListPauses(), list[PauseView])
 
+    @verb
     async def deadlocks(self) -> builtins.list[DeadlockView]:
         """Returns the cycles of jobs and runs that wait for each other.
 
         The leader breaks a deadlock after a few seconds, unless a timeout may end it.
         """
-        return await self._client._read(ListDeadlocks(), list[DeadlockView])
+        return await self._session.read(ListDeadlocks(), list[DeadlockView])
 
-    async def graph(self, run: object, revision: int = 0) -> Graph:
+    @verb
+    async def graph(self, run: RunName, revision: int = 0) -> Graph:
         """Returns a run's DAG, now or at an earlier revision. Raises `NotFound`."""
         from titan.sdk.mutations import Graph
 
-        run = await self._client._run_named(run, Pick.NEWEST)
+        run = await self._session.run_named(run, Pick.NEWEST)
         found: list[VertexView] = []
         while True:
             query = GetGraph(
@@ -180,20 +168,22 @@ class AsyncRuns(RunSubmissions, RunChanges):
                 limit=LIST_PAGE_MAX,
                 after=found[-1].id if found else "",
             )
-            page = await self._client._read(query, GraphView)
+            page = await self._session.read(query, GraphView)
             revision = page.revision  # the pages after belong to the first
             found += page.jobs
             if len(page.jobs) < LIST_PAGE_MAX:
                 return Graph(revision, tuple(found))
 
-    async def revisions(self, run: object) -> builtins.list[RevisionView]:
+    @verb
+    async def revisions(self, run: RunName) -> builtins.list[RevisionView]:
         """Returns a run's edit history, newest first."""
-        run = await self._client._run_named(run, Pick.NEWEST)
-        return await self._client._read(ListRevisions(run=RunId(str(run))), list[RevisionView])
+        run = await self._session.run_named(run, Pick.NEWEST)
+        return await self._session.read(ListRevisions(run=RunId(str(run))), list[RevisionView])
 
+    @verb
     async def results(
         self,
-        run: object,
+        run: RunName,
         nodes: Sequence[Any],
         timeout: Duration | None = None,
         *,
@@ -203,29 +193,31 @@ class AsyncRuns(RunSubmissions, RunChanges):
 
         `skip_transient` leaves out transient results instead of raising `TransientResult`.
         """
-        run = await self._client._run_named(run, Pick.NEWEST)
+        run = await self._session.run_named(run, Pick.NEWEST)
         timeout = seconds_of(timeout)
         nodes = several(nodes) if isinstance(nodes, str) else nodes
         if skip_transient and not nodes:  # from the handle of a run that was submitted without any
-            nodes = await self._client._declared_calls(str(run))
+            nodes = await self._session.calls.declared(str(run))
         if skip_transient and not nodes:
             raise UserError(
                 f"run {run} has no calls that are known here", hint="use result(JOB_ID)"
             )
-        found = await self._client._results.values(
+        found = await self._session.results.values(
             str(run), nodes, timeout=timeout, skips_transient=skip_transient
         )
-        await self._client._results.warn_of_upstream(str(run), nodes)
+        await self._session.results.warn_of_upstream(str(run), nodes)
         return found
 
-    async def artifacts(self, run: object) -> builtins.list[JobFile]:
+    @verb
+    async def artifacts(self, run: RunName) -> builtins.list[JobFile]:
         """Returns the artifacts of all jobs in a run. Raises `NotFound`."""
-        run = await self._client._run_named(run, Pick.NEWEST)
-        return await self._client._all_outputs(RunId(str(run)), "")
+        run = await self._session.run_named(run, Pick.NEWEST)
+        return await self._session.artifacts.listed(RunId(str(run)), "")
 
+    @verb
     async def search_logs(
         self,
-        target: object,
+        run_or_job: str,
         text: str = "",
         *,
         since: Moment | None = None,
@@ -236,19 +228,15 @@ class AsyncRuns(RunSubmissions, RunChanges):
         Logs that were lost with their workers are skipped. Raises `NotFound` if they have expired.
         """
         check_moments(since=since, until=until)
-        run, one = await resolve(self._client, Target.parse(str(target)), may_be_run=True)
-        jobs = (
-            [await self._client.get_job(one, run or None)]
-            if one
-            else await self._client.list_jobs(run)
-        )
+        run, one = await resolve(self._session, Target.parse(str(run_or_job)), may_be_run=True)
+        jobs = [await self._session.job(one, run or None)] if one else await self._session.jobs(run)
         refuse_expired(await self.get(jobs[0].run))
         wanted = _Wanted(text, timestamp_ms_of(since, "since"), timestamp_ms_of(until, "until"))
         found: list[LogLine] = []
         for at in range(0, len(jobs), _SEARCHED_AT_ONCE):
             part = jobs[at : at + _SEARCHED_AT_ONCE]
             texts = await asyncio.gather(
-                *(self._client._whole_log(job, newest_attempt(job), wanted) for job in part),
+                *(self._session.logs.text(job, newest_attempt(job), wanted) for job in part),
                 return_exceptions=True,
             )
             for job, answer in zip(part, texts, strict=True):

@@ -23,47 +23,40 @@ from titan.api.schedules import (
 from titan.api.tables import BackfillTimes
 from titan.common.moments import Moment, check_moments, timestamp_of
 from titan.errors import InvalidSpec, NotFound, UserError
-from titan.limits import LIST_PAGE_MAX
 from titan.sdk.caller import date_of, dates_of, owner
 from titan.sdk.handles import AsyncRunHandle
 from titan.sdk.listing import selected
-from titan.sdk.nouns import AsyncNoun
-from titan.sdk.schedules import read_schedule
+from titan.sdk.nouns import M, Noun, starts_run, verb
 from titan.spec.dates import Day, Interval, Parameter
 from titan.spec.durations import Duration
 from titan.spec.inputs import scalars
+from titan.spec.model import ScheduleSpec
 
 _PREVIEWED_MAX: Final = 100_000  # times of a backfill; finding them takes about a second
 
 
-class AsyncSchedules(AsyncNoun):
+class Schedules(Noun[M]):
     """The operations of `titan schedules`."""
 
+    @verb
     async def list(
         self, *, limit: int | None = None, state: str = "", pipeline: str = "", search: str = ""
     ) -> builtins.list[ScheduleView]:
         """Returns all schedules, sorted by name, without their history."""
-        found: list[ScheduleView] = []
-        while True:
-            after = found[-1].name if found else ""
-            page = await self._client._read(ListSchedules(after=after), list[ScheduleView])
-            found += page
-            if len(page) < LIST_PAGE_MAX:
-                return selected(
-                    "schedules list",
-                    found,
-                    limit=limit,
-                    state=state,
-                    pipeline=pipeline,
-                    search=search,
-                )
+        found = await self._session.read_all(ListSchedules(), ScheduleView)
+        return selected(
+            "schedules list", found, limit=limit, state=state, pipeline=pipeline, search=search
+        )
 
+    @verb
     async def get(self, name: str) -> ScheduleView:
         """Returns a schedule with its recent history. Raises `NotFound`."""
-        return await self._client._read(GetSchedule(name=name), ScheduleView)
+        return await self._session.read(GetSchedule(name=name), ScheduleView)
 
+    @verb
     async def set(
         self,
+        /,
         name: str,
         cron: str | Mapping[str, Any] | None = None,
         *,
@@ -99,7 +92,7 @@ class AsyncSchedules(AsyncNoun):
         """Returns the revision. It needs no permission to read schedules, unless `paused` is given."""
         spec = read_schedule(given)
         revision = int(
-            await self._client._write(
+            await self._session.write(
                 SetSchedule(
                     name=name,
                     spec=spec,
@@ -112,23 +105,27 @@ class AsyncSchedules(AsyncNoun):
         )
         # The definition's `paused` counts only for a new schedule.
         if "paused" in given and (await self.get(name)).is_paused != spec.paused:
-            await self._client._write(PauseSchedule(name=name, is_paused=spec.paused))
+            await self._session.write(PauseSchedule(name=name, is_paused=spec.paused))
         return revision
 
+    @verb
     async def delete(self, name: str) -> bool:
         """Deletes a schedule. Returns whether it existed. Runs that it started continue."""
-        return bool(await self._client._write(DeleteSchedule(name=name)))
+        return bool(await self._session.write(DeleteSchedule(name=name)))
 
+    @verb
     async def pause(self, name: str, *, reason: str = "") -> bool:
         """Pauses a schedule. Returns False if it was already paused. Raises `NotFound`."""
         command = PauseSchedule(name=name, is_paused=True, reason=reason)
-        return bool(await self._client._write(command))
+        return bool(await self._session.write(command))
 
+    @verb
     async def resume(self, name: str, *, reason: str = "") -> bool:
         """Resumes a schedule. Missed runs follow its `catchup` policy. Raises `NotFound`."""
         command = PauseSchedule(name=name, is_paused=False, reason=reason)
-        return bool(await self._client._write(command))
+        return bool(await self._session.write(command))
 
+    @starts_run
     async def run(self, name: str, *, date: Day | None = None) -> AsyncRunHandle:
         """Runs a schedule's pipeline now, even if runs overlap. Raises `NotFound` or `InvalidSpec`.
 
@@ -136,6 +133,7 @@ class AsyncSchedules(AsyncNoun):
         """
         return await self._run_schedule(name, date, None)
 
+    @verb
     async def backfill(
         self,
         name: str,
@@ -185,7 +183,7 @@ class AsyncSchedules(AsyncNoun):
         if until_ms <= from_ms:
             raise UserError("until must be later than since")
         if not dry_run:
-            await self._client._write(
+            await self._session.write(
                 BackfillSchedule(name=name, from_ms=from_ms, until_ms=until_ms)
             )
             return None
@@ -201,6 +199,7 @@ class AsyncSchedules(AsyncNoun):
         times.dependents = tuple(await self._client.tables._dependents(pipeline, dates))
         return times
 
+    @verb
     async def explain(
         self,
         cron: str = "",
@@ -221,10 +220,10 @@ class AsyncSchedules(AsyncNoun):
         self, name: str, date: Day | None, interval: Interval | None
     ) -> AsyncRunHandle:
         command = TriggerSchedule(name=name, owner=owner(), date=date_of(date), interval=interval)
-        outcome, run, why = await self._client._write(command)
+        outcome, run, why = await self._session.write(command)
         if outcome != "started":
             raise InvalidSpec(why)
-        return self._client._handle(run)
+        return self._handle(run)
 
     async def _plan_backfill(
         self, name: str, dates: str, *, missing: bool, failed: bool
@@ -237,7 +236,7 @@ class AsyncSchedules(AsyncNoun):
             query = backfills.query_for(schedule, dates)
         except NotFound:
             schedule, query = None, backfills.query_by_day(name, dates)
-        found = await self._client._read(query, list[ScheduledRun])
+        found = await self._session.read(query, list[ScheduledRun])
         now_ms = time.time_ns() // 1_000_000
         wanted = backfills.chosen(found, missing=missing, failed=failed, now_ms=now_ms)
         return schedule, found, wanted
@@ -246,4 +245,22 @@ class AsyncSchedules(AsyncNoun):
         from titan.api import backfills
 
         if times:
-            await self._client._write(backfills.command_for(name, times))
+            await self._session.write(backfills.command_for(name, times))
+
+
+def read_schedule(given: Mapping[str, Any]) -> ScheduleSpec:
+    """The schedule that the mapping declares. Raises `InvalidSpec` with everything that is wrong."""
+    from titan.spec.schedules import schedule
+
+    try:
+        spec = schedule(
+            {
+                key: one
+                for key, one in given.items()
+                if one is not None or key not in ("cron", "every")
+            }
+        )
+    except ValueError as error:
+        raise InvalidSpec(f"schedule: {error}") from None
+    assert spec is not None
+    return spec

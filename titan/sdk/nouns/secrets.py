@@ -4,19 +4,23 @@ from __future__ import annotations
 
 import builtins
 from collections.abc import Iterable
+from typing import Any
 
 from titan.api.secrets import ListSecrets, RemoveSecret, SecretView
 from titan.common.moments import Moment, check_moments
 from titan.errors import UserError
 from titan.sdk.caller import several
 from titan.sdk.listing import one_named, selected
-from titan.sdk.nouns import AsyncNoun
-from titan.wire.messages import RotateSecrets
+from titan.sdk.nouns import M, Noun, verb
+from titan.spec.secrets import why_not_name, why_not_value
+from titan.wire.messages import PutSecret, RotateSecrets, WriteDone
+from titan.wire.refusals import refusal
 
 
-class AsyncSecrets(AsyncNoun):
+class Secrets(Noun[M]):
     """The operations of `titan secrets`."""
 
+    @verb
     async def list(
         self, *, limit: int | None = None, since: Moment | None = None, until: Moment | None = None
     ) -> builtins.list[SecretView]:
@@ -24,12 +28,13 @@ class AsyncSecrets(AsyncNoun):
         check_moments(since=since, until=until)
         return selected(
             "secrets list",
-            await self._client._read(ListSecrets(), list[SecretView]),
+            await self._session.read(ListSecrets(), list[SecretView]),
             limit=limit,
             since=since,
             until=until,
         )
 
+    @verb
     async def set(
         self, name: str, value: str | None, *, pipelines: Iterable[str] | None = None
     ) -> SecretView:
@@ -47,18 +52,32 @@ class AsyncSecrets(AsyncNoun):
                 "pipelines is empty",
                 hint='pass "*" to allow all pipelines, or None to keep the current setting',
             )
-        await self._client.set_secret(name, value, pipelines=() if allowed == ("*",) else allowed)
+        await self._put(name, value, allowed=() if allowed == ("*",) else allowed)
         return one_named("secrets list", await self.list(), name)
 
+    @verb
     async def delete(self, name: str) -> None:
         """Deletes a secret. Jobs that use it fail before they start. Raises `NotFound`."""
-        await self._client._write(RemoveSecret(name=name))
+        await self._session.write(RemoveSecret(name=name))
 
+    @verb
     async def rotate(self) -> int:
         """Re-encrypts all secrets with a new key and deletes the old key. Returns their count."""
-        count: int = await self._client._order(RotateSecrets(who=self._client._who))
+        count: int = await self._order(RotateSecrets(who=self._session.who))
         return count
 
+    @verb
     async def get(self, name: str) -> SecretView:
         """Returns one of `list`, given its name. Raises `NotFound`."""
         return one_named("secrets list", await self.list(), name)
+
+    async def _put(self, name: str, value: str | None, *, allowed: tuple[str, ...] | None) -> None:
+        if problem := why_not_name(name) or (value is not None and why_not_value(value)):
+            raise UserError(problem)
+        await self._order(PutSecret(name=name, value=value, allowed=allowed, who=self._session.who))
+
+    async def _order(self, message: PutSecret | RotateSecrets) -> Any:
+        done = await self._session.ask(message, WriteDone)
+        if (error := refusal(done)) is not None:
+            raise error
+        return done.value

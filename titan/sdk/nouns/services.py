@@ -17,10 +17,12 @@ from titan.api.pipeline_commands import deploy_command
 from titan.api.secrets import ListSecretTimes
 from titan.api.services import (
     DeployView,
+    ExitView,
     GetDeploy,
     GetService,
     GetServiceStatus,
     ListExits,
+    ListServiceRevisions,
     ListServices,
     RedeployService,
     ScaleService,
@@ -28,6 +30,7 @@ from titan.api.services import (
     ServiceRevision,
     ServiceStatus,
     ServiceView,
+    StopService,
     StopServices,
 )
 from titan.api.volumes import ListVolumes, VolumeView
@@ -35,13 +38,13 @@ from titan.common.moments import Moment, check_moments
 from titan.common.polling import Poll
 from titan.common.user_log import warn
 from titan.errors import Conflict, DeployFailed, NotFound, Unavailable, UserError
-from titan.ids import Digest, JobId, RunId, new_run_id, strip_v1_prefix
-from titan.limits import SERVICE_STABLE_MS
+from titan.ids import Digest, JobId, RunId, new_run_id
+from titan.limits import SERVICE_STABLE_MS, STOP_UNCONFIRMED_MS
 from titan.sdk.caller import owner
 from titan.sdk.handles import AsyncRunHandle
 from titan.sdk.listing import selected
-from titan.sdk.names import Pick
-from titan.sdk.nouns import AsyncNoun
+from titan.sdk.names import Pick, RunName
+from titan.sdk.nouns import M, Noun, starts_run, verb
 from titan.sdk.services import Plan, make_plan
 from titan.spec.dates import Parameter
 from titan.spec.durations import Duration, seconds_of
@@ -53,13 +56,14 @@ _POLL_S: Final = 0.2
 _CANCELLED: Final = "cancelled"
 
 
-class AsyncServices(AsyncNoun):
+class Services(Noun[M]):
     """The operations of `titan services`."""
 
+    @verb
     async def list(
         self,
         name: str = "",
-        run: object | None = None,
+        run: RunName | None = None,
         *,
         unconfirmed: bool = False,
         limit: int | None = None,
@@ -69,23 +73,24 @@ class AsyncServices(AsyncNoun):
         With `unconfirmed`, returns instead the stopped replicas whose processes may still run, because
         their worker is offline.
         """
-        run = await self._client._run_named(run, Pick.NEWEST)
-        in_run = "" if run is None else str(run)
-        for spelt in dict.fromkeys((name, strip_v1_prefix(name))):
-            query = ListServices(name=spelt, run=in_run, unconfirmed=unconfirmed)
-            found = await self._client._read(query, list[ServiceView])
-            if found:
-                return selected("services list", found, limit=limit)
-        return selected("services list", [], limit=limit)
+        run = await self._session.run_named(run, Pick.NEWEST)
+        query = ListServices(
+            name=name, run="" if run is None else str(run), unconfirmed=unconfirmed
+        )
+        found = await self._session.read(query, list[ServiceView])
+        return selected("services list", found, limit=limit)
 
+    @verb
     async def get(self, name: str) -> ServiceView:
         """Returns the service that this name currently resolves to. Raises `NotFound`."""
-        return await self._client._read(GetService(name=name), ServiceView)
+        return await self._session.read(GetService(name=name), ServiceView)
 
+    @verb
     async def status(self, name: str) -> ServiceStatus:
         """Returns a service with all its replicas. Raises `NotFound`."""
-        return await self._client._read(GetServiceStatus(name=name), ServiceStatus)
+        return await self._session.read(GetServiceStatus(name=name), ServiceStatus)
 
+    @starts_run
     async def deploy(
         self,
         path: str | os.PathLike[str],
@@ -105,12 +110,13 @@ class AsyncServices(AsyncNoun):
         services are rolled back and `DeployFailed` is raised.
         """
         timeout = seconds_of(timeout)
-        loaded = await self._client._loaded(path)
+        loaded = await self._session.submitter.load(path)
         plan = await self._plan(loaded, parameters=parameters, only=only, force=force, prune=prune)
         for warning in plan.warnings:
             warn("deploy_plan", warning, once=False)
         return await self._deploy(loaded, plan, timeout=timeout, parameters=parameters)
 
+    @verb
     async def plan(
         self,
         path: str | os.PathLike[str],
@@ -122,7 +128,7 @@ class AsyncServices(AsyncNoun):
     ) -> builtins.list[ServiceChange]:
         """Returns what `services.deploy` would do to each service, and changes nothing."""
         plan = await self._plan(
-            await self._client._loaded(path),
+            await self._session.submitter.load(path),
             parameters=parameters,
             only=only,
             force=force,
@@ -130,6 +136,7 @@ class AsyncServices(AsyncNoun):
         )
         return plan.changes
 
+    @verb
     async def scale(self, name: str, replicas: int | Mapping[str, int | str]) -> ServiceStatus:
         """Sets the number of replicas, or a range such as `{"min": 2, "max": 10, "cpu": 70}`.
 
@@ -139,14 +146,16 @@ class AsyncServices(AsyncNoun):
 
         status = await self.status(name)
         scale = scale_for(replicas, before=status.scale, sleeping=status.sleeping_scale)
-        await self._client._write(ScaleService(run=status.run, job=status.name, replicas=scale))
+        await self._session.write(ScaleService(run=status.run, job=status.name, replicas=scale))
         return await self.status(name)
 
+    @starts_run
     async def restart(self, name: str, timeout: Duration = 60.0) -> AsyncRunHandle:
         """Replaces every replica with a new one of the same version. Raises as `services.deploy`."""
         timeout = seconds_of(timeout)
         return await self._redeploy(name, action="restart", revision=0, timeout=timeout)
 
+    @starts_run
     async def rollback(
         self, name: str, revision: int | None = None, timeout: Duration = 60.0
     ) -> AsyncRunHandle:
@@ -159,6 +168,7 @@ class AsyncServices(AsyncNoun):
             name, action="rollback", revision=revision or 0, timeout=timeout
         )
 
+    @verb
     async def history(
         self,
         name: str,
@@ -172,27 +182,27 @@ class AsyncServices(AsyncNoun):
         Raises `NotFound` if it has none and is not running.
         """
         check_moments(since=since, until=until)
-        found = await self._client.service_history(name)
+        found = await self._revisions(name)
         if not found:
             await self.status(name)
         return selected("services history", found, limit=limit, since=since, until=until)
 
-    async def stop(self, name: str, run: object | None = None) -> JobView:
+    @verb
+    async def stop(self, name: str, run: RunName | None = None) -> JobView:
         """Stops a service and everything it started, and returns its job. It is not restarted.
 
         Without `run`, stops the deployed service and any pending replacement or, if none is deployed,
         the service in the newest run that has it. Raises `NotFound`, or `Conflict` if the stop is
         recorded but a replica may still run on an offline worker.
         """
-        run = await self._client._run_named(run, Pick.ACTIVE)
-        stopped = await self._client._to_stop(name, run)
-        await self._client._stop_all(stopped, run=run)
-        found, job = stopped[-1]
+        run = await self._session.run_named(run, Pick.ACTIVE)
+        found, job = await self._stop(name, run)
         if left := await self.list(job, run, unconfirmed=True):
             why = "; ".join(f"{one.name} is {one.reason}" for one in left)
             raise Conflict(f"the stop is recorded, but {why}", reason="stop_unconfirmed")
-        return await self._client.get_job(job, found)
+        return await self._session.job(job, found)
 
+    @verb
     async def stop_all(self, path: str | os.PathLike[str]) -> builtins.list[str]:
         """Stops the deployed services of a pipeline file together. Returns the names of those that ran."""
         loaded = await _load(path)
@@ -203,9 +213,49 @@ class AsyncServices(AsyncNoun):
             if status.is_deployed and (why := _why_foreign(status, loaded)):
                 hint = f"stop services by name, such as: titan services stop {name}"
                 raise Conflict(why, hint=hint, reason="foreign_service")
-        stopped = list(await self._client._write(StopServices(names=names)))
-        await self._client._await_exits(ListExits(names=names))
+        stopped = list(await self._session.write(StopServices(names=names)))
+        await self._await_exits(ListExits(names=names))
         return stopped
+
+    async def _revisions(self, name: str) -> builtins.list[ServiceRevision]:
+        return await self._session.read(ListServiceRevisions(name=name), list[ServiceRevision])
+
+    async def _stop(self, name: str, run: object | None) -> tuple[RunId, JobId]:
+        """Wait for the exits on the workers that are online, and return the service's run and job."""
+        stopped = await self._to_stop(name, run)
+        for found, job in stopped:
+            await self._session.write(StopService(run=found, job=job))
+        names = tuple(job for _, job in stopped)
+        await self._await_exits(ListExits(names=names, run="" if run is None else stopped[0][0]))
+        return stopped[-1]
+
+    async def _await_exits(self, query: ListExits) -> None:
+        """Wait until the workers have reported the exits, or are offline. Raises `Conflict`."""
+        left = await self._session.read(query, list[ExitView])
+        awaited = {one.attempt for one in left}
+        limit_ms = max((one.stop_ms for one in left), default=0) + STOP_UNCONFIRMED_MS
+        poll = Poll(_POLL_S, timeout_s=limit_ms / 1000)
+        while left:
+            if not await poll.again():
+                why = f"worker {left[0].worker} has not reported the exit of {left[0].job}"
+                raise Conflict(f"the stop is recorded, but {why}", reason="stop_unconfirmed")
+            left = [
+                one
+                for one in await self._session.read(query, list[ExitView])
+                if one.attempt in awaited
+            ]
+
+    async def _to_stop(self, name: str, run: object | None) -> builtins.list[tuple[RunId, JobId]]:
+        if run is None:
+            live = await self.list(name)
+            live = [view for view in live if view.name == name]
+            deployed = {view.version: (view.run, JobId(view.name)) for view in live if view.version}
+            if deployed:  # the candidate first, or it would take over
+                return [deployed[version] for version in sorted(deployed)]
+            if live:
+                return [(live[-1].run, JobId(live[-1].name))]
+        job = await self._session.job(name, run)
+        return [(job.run, job.id)]
 
     async def _running(self, names: Collection[JobId]) -> dict[JobId, ServiceStatus]:
         running = {}
@@ -218,7 +268,7 @@ class AsyncServices(AsyncNoun):
         self, name: str, *, action: str, revision: int, timeout: float
     ) -> AsyncRunHandle:
         run = new_run_id()
-        await self._client._write(
+        await self._session.write(
             RedeployService(
                 run=run,
                 name=JobId(name),
@@ -229,7 +279,7 @@ class AsyncServices(AsyncNoun):
             )
         )
         await self._until_rolled_out(run)
-        return self._client._handle(run)
+        return self._handle(run)
 
     async def _plan(
         self,
@@ -249,9 +299,9 @@ class AsyncServices(AsyncNoun):
             loaded.spec, run=RunId(""), bundle=Digest(""), wait_ms=1, parameters=parameters
         )
         has_secrets = any(job.secrets for job in loaded.spec.jobs)
-        set_ms = await self._client._read(ListSecretTimes(), dict[str, int]) if has_secrets else {}
+        set_ms = await self._session.read(ListSecretTimes(), dict[str, int]) if has_secrets else {}
         private = await asyncio.to_thread(loaded.private_contents)
-        contents = await self._client._seal(list(private.values())) if private else ()
+        contents = await self._session.blobs.seal(list(private.values())) if private else ()
         prints = await asyncio.to_thread(
             fingerprints,
             loaded,
@@ -262,7 +312,7 @@ class AsyncServices(AsyncNoun):
         running = await self._running(prints)
         names = (only,) if isinstance(only, str) else only
         has_volumes = any(job.volumes for job in loaded.spec.jobs)
-        volumes = await self._client._read(ListVolumes(), list[VolumeView]) if has_volumes else []
+        volumes = await self._session.read(ListVolumes(), list[VolumeView]) if has_volumes else []
         existing = {one.name for one in volumes if one.state != "pending" or one.restores}
         plan = make_plan(
             loaded.spec.jobs,
@@ -295,7 +345,7 @@ class AsyncServices(AsyncNoun):
         parameters: dict[str, Parameter] | None,
     ) -> AsyncRunHandle:
         run = new_run_id()
-        async with self._client._bundled(loaded) as (bundle, times):
+        async with self._session.submitter.bundled(loaded) as (bundle, times):
             command = deploy_command(
                 loaded.spec,
                 run=run,
@@ -306,13 +356,13 @@ class AsyncServices(AsyncNoun):
                 parameters=parameters,
                 owner=owner(),
             )
-        await self._client._write(plan.applied_to(command))
+        await self._session.write(plan.applied_to(command))
         if plan.jobs or plan.scales:
             await self._until_rolled_out(run)
         else:
             for name in plan.kept:
                 await self._until_steady(name, timeout=timeout)
-        return self._client._handle(run if plan.jobs else next(iter(plan.kept.values())))
+        return self._handle(run if plan.jobs else next(iter(plan.kept.values())))
 
     async def _until_steady(self, name: JobId, *, timeout: float) -> None:
         """A deploy that starts nothing has no rollout to judge its unchanged services."""
@@ -342,7 +392,7 @@ class AsyncServices(AsyncNoun):
 
     async def _until_verdict(self, run: RunId) -> None:
         poll = Poll(_POLL_S, timeout_s=None)  # the rollout has its own deadlines
-        while (view := await self._client._read(GetDeploy(run=run), DeployView)).status.startswith(
+        while (view := await self._session.read(GetDeploy(run=run), DeployView)).status.startswith(
             "rolling"
         ):
             await poll.again()

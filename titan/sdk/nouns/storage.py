@@ -2,31 +2,49 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 import msgspec
 
-from titan.api.cluster import Retention
+from titan.api.cluster import GetRetention, Retention, SetRetention
 from titan.api.objects import ListStorageLocations, StorageLocation, UseStorage, bucket_settings
-from titan.api.retention import PipelineRetention, size_limit
-from titan.api.storage import PruneRuns, StorageView
+from titan.api.retention import (
+    ListPipelineRetention,
+    PipelineRetention,
+    SetPipelineRetention,
+    size_limit,
+)
+from titan.api.storage import PruneRuns, StorageView, budget_command
 from titan.errors import UserError
-from titan.limits import OBJECT_PROBE_S
-from titan.sdk.nouns import AsyncNoun
+from titan.ids import DEFAULT_NAMESPACE
+from titan.limits import DURATION_MS_MAX, OBJECT_PROBE_S
+from titan.sdk.nouns import M, Noun, verb
 from titan.spec.durations import Duration, seconds_of
-from titan.wire.messages import BucketProbed, GetStorage, ProbeBucket, ReadDone
+from titan.wire.messages import (
+    BucketProbed,
+    GetStorage,
+    ProbeBucket,
+    ReadDone,
+)
+
+if TYPE_CHECKING:
+    from titan.sdk.session import Session
 
 
-class AsyncClusterRetention(AsyncNoun):
+class ClusterRetention(Noun[M]):
     """The operations of `titan cluster retention`."""
 
+    @verb
     async def get(self, *, pipeline: str = "") -> Retention | PipelineRetention:
         """Returns the cluster's retention policy, or a `pipeline`'s own limits, where 0 is none."""
         if not pipeline:
-            return await self._client.get_retention()
-        own = [one for one in await self._client.list_pipeline_retention() if one.name == pipeline]
+            return await self._of_cluster()
+        own = [one for one in await self._of_pipelines() if one.name == pipeline]
         return (
             own[0] if own else PipelineRetention(name=pipeline, runs_max=0, keep_ms=0, bytes_max=0)
         )
 
+    @verb
     async def set(
         self,
         *,
@@ -58,38 +76,55 @@ class AsyncClusterRetention(AsyncNoun):
         if not pipeline:
             if completed_s is not None:
                 raise UserError("completed_for applies to one pipeline or task", hint="name it")
-            self._client._refuse_in_namespace(
-                "these limits would delete runs", instead="pipeline='NAME'"
+            _refuse_in_namespace(
+                self._session, "these limits would delete runs", instead="pipeline='NAME'"
             )
-            return await self._client._limit_cluster(
-                runs=runs,
-                jobs=jobs,
-                keep_s=keep_s,
-                files_s=files_s,
-                size=size,
-                history_s=history_s,
+            order = SetRetention(
+                runs_max=runs,
+                jobs_max=jobs,
+                keep_ms=_ms(keep_s),
+                lease_ms=_ms(files_s),
+                bytes_max=size_limit(size),
+                history_ms=_ms(history_s),
                 reset=reset,
+                zero_lifts=0 in (runs, jobs, keep_s),
             )
+            await self._session.write(order)
+            return await self.get()
         if reset or history_s is not None:
             raise UserError("records_for and reset apply to the cluster, not to one pipeline")
         if jobs is not None or files_s is not None:
             raise UserError("jobs and files_for apply to the cluster, not to one pipeline")
-        await self._client.set_pipeline_retention(
-            pipeline, runs=runs, keep_s=keep_s, size=size, completed_s=completed_s
+        await self._session.write(
+            SetPipelineRetention(
+                name=pipeline,
+                runs_max=runs,
+                keep_ms=None if keep_s is None else round(keep_s * 1000),
+                bytes_max=size_limit(size),
+                completed_ms=None if completed_s is None else round(completed_s * 1000),
+            )
         )
         return await self.get(pipeline=pipeline)
 
+    async def _of_cluster(self) -> Retention:
+        return await self._session.read(GetRetention(), Retention)
 
-class AsyncClusterStorage(AsyncNoun):
+    async def _of_pipelines(self) -> list[PipelineRetention]:
+        return await self._session.read(ListPipelineRetention(), list[PipelineRetention])
+
+
+class ClusterStorage(Noun[M]):
     """The operations of `titan cluster storage`."""
 
+    @verb
     async def get(self) -> list[StorageView]:
         """Returns the usage and budgets of the cluster, named `*`, and of the client's namespace. In the
         default namespace it returns every namespace.
         """
-        found = await self._client._ask(GetStorage(is_fresh=True), ReadDone)
+        found = await self._session.ask(GetStorage(is_fresh=True), ReadDone)
         return msgspec.msgpack.decode(found.value, type=list[StorageView])
 
+    @verb
     async def set(
         self, name: str = "*", *, memory: int | str | None = None, disk: int | str | None = None
     ) -> None:
@@ -97,15 +132,17 @@ class AsyncClusterStorage(AsyncNoun):
         such as `"2GiB"`, or `"default"`; None leaves it unchanged. Raises `UserError`.
         """
         if name == "*":
-            self._client._refuse_in_namespace(
-                "this would be the budget", instead=repr(self._client.namespace)
+            _refuse_in_namespace(
+                self._session, "this would be the budget", instead=repr(self._client.namespace)
             )
-        await self._client.set_storage_budget(name, memory=memory, disk=disk)
+        await self._session.write(budget_command(name, memory=memory, disk=disk))
 
+    @verb
     async def locations(self) -> list[StorageLocation]:
         """Returns where blobs are stored: the masters, then each bucket."""
-        return await self._client._read(ListStorageLocations(), list[StorageLocation])
+        return await self._session.read(ListStorageLocations(), list[StorageLocation])
 
+    @verb
     async def use(
         self,
         location: str,
@@ -141,18 +178,31 @@ class AsyncClusterStorage(AsyncNoun):
         command = UseStorage(bucket=bucket, min_bytes=size_limit(min_size) or 0, migrate=migrate)
         if bucket is not None:
             probe = ProbeBucket(bucket=bucket, adopt=adopt)
-            found = await self._client._ask(probe, BucketProbed, slow_s=OBJECT_PROBE_S)
+            found = await self._session.ask(probe, BucketProbed, slow_s=OBJECT_PROBE_S)
             command = msgspec.structs.replace(command, store=found.store, verifies=found.verifies)
-        await self._client._write(command)
+        await self._session.write(command)
 
+    @verb
     async def prune(self, *, older_than: Duration) -> int:
         """Deletes the namespace's runs that finished at least `older_than` ago, with their logs
         and artifacts. Returns how many.
         """
         older_than_s = seconds_of(older_than, "older_than")
         total = 0
-        while deleted := await self._client._write(
+        while deleted := await self._session.write(
             PruneRuns(older_than_ms=round(older_than_s * 1000))
         ):
             total += deleted
         return total
+
+
+def _refuse_in_namespace(session: Session, effect: str, *, instead: str) -> None:
+    if session.current_namespace != DEFAULT_NAMESPACE:
+        raise UserError(
+            f"{effect} of every namespace, not only of {session.current_namespace}",
+            hint=f"pass {instead}, or use a client of the default namespace",
+        )
+
+
+def _ms(seconds: float | None) -> int | None:
+    return None if seconds is None else int(min(seconds * 1000, DURATION_MS_MAX + 1))

@@ -25,11 +25,10 @@ from titan.api.waits import Wait
 from titan.errors import Conflict, ProtocolError, TimedOut
 from titan.limits import (
     EFFECTS_PER_COMMIT_MAX,
-    LIST_PAGE_MAX,
     SAVER_BATCH_BYTES_MAX,
     SAVER_REQUESTS_AT_ONCE,
 )
-from titan.sdk.nouns import AsyncNoun
+from titan.sdk.nouns import M, Noun, streams, verb
 from titan.sdk.store import Value, encode_value, ttl_ms_of
 from titan.sdk.store_arguments import ANY, AnyValue, Fence, fence
 from titan.sdk.task.waiting import Waiting
@@ -40,9 +39,10 @@ from titan.wire.messages import decode
 _KeyWrite = KvPut | KvCas | KvDelete
 
 
-class AsyncStore(AsyncNoun):
+class Store(Noun[M]):
     """The operations of `titan store`."""
 
+    @verb
     async def list(
         self, prefix: str = "", *, after: str = "", limit: int | None = None
     ) -> builtins.list[KvView]:
@@ -50,20 +50,14 @@ class AsyncStore(AsyncNoun):
 
         To read them in pages, give a `limit`, and the last key of the previous page as `after`.
         """
-        found: list[KvView] = []
-        while limit is None or len(found) < limit:
-            wanted = LIST_PAGE_MAX if limit is None else min(LIST_PAGE_MAX, limit - len(found))
-            query = KvList(prefix=prefix, limit=wanted, after=found[-1].key if found else after)
-            page = await self._client._read(query, list[KvView])
-            found += page
-            if len(page) < wanted:
-                break
-        return found
+        return await self._session.read_all(KvList(prefix=prefix, after=after), KvView, limit=limit)
 
+    @verb
     async def get(self, key: str) -> Value | None:
         """Returns a key's value, or None if it does not exist. Raises `Conflict` if it holds a set."""
         return _value(key, await self._item(key))
 
+    @verb
     async def set(
         self,
         key: str,
@@ -82,12 +76,14 @@ class AsyncStore(AsyncNoun):
         raw, binary = encode_value(value)
         ttl_ms = ttl_ms_of(ttl_s)
         command = KvPut(key=key, value=raw, binary=binary, ttl_ms=ttl_ms, **fence(if_lock))
-        return int(await self._client._write(command))
+        return int(await self._session.write(command))
 
+    @verb
     async def delete(self, key: str, *, if_lock: Fence | None = None) -> bool:
         """Deletes a key of any type. Returns whether it existed."""
-        return bool(await self._client._write(KvDelete(key=key, **fence(if_lock))))
+        return bool(await self._session.write(KvDelete(key=key, **fence(if_lock))))
 
+    @streams
     async def watch(self, prefix: str = "") -> AsyncGenerator[KeyChange, None]:
         """Yields the existing keys that start with `prefix`, then every change, indefinitely.
 
@@ -96,13 +92,14 @@ class AsyncStore(AsyncNoun):
         the change is read.
         """
         told = KeysTold(prefix)
-        pieces = self._client._transport.stream(told.request)
+        pieces = self._session.transport.stream(told.request)
         async with contextlib.aclosing(pieces):
             async for piece in pieces:
                 if isinstance(piece, bytes):
                     for change in told.take(decode(piece)):
                         yield change
 
+    @verb
     async def wait(
         self,
         key: str,
@@ -118,7 +115,7 @@ class AsyncStore(AsyncNoun):
         timeout = seconds_of(timeout)
         is_it = _condition(expected)
         try:
-            waiting = await self._client._waits.begin(Wait(key=key), timeout)
+            waiting = await self._session.waits.begin(Wait(key=key), timeout)
             if waiting.is_known:
                 return cast("Value | None", waiting.value)
             async with waiting.lending():
@@ -128,6 +125,7 @@ class AsyncStore(AsyncNoun):
         await waiting.keep(value)
         return value
 
+    @verb
     async def cas(
         self,
         key: str,
@@ -152,24 +150,28 @@ class AsyncStore(AsyncNoun):
             ttl_ms=ttl_ms_of(ttl_s),
             **fence(if_lock),
         )
-        return bool(await self._client._write(command))
+        return bool(await self._session.write(command))
 
+    @verb
     async def incr(self, key: str, by: int = 1, *, if_lock: Fence | None = None) -> int:
         """Increments a counter and returns the new value. A missing key counts as 0."""
-        return int(await self._client._write(KvIncr(key=key, by=by, **fence(if_lock))))
+        return int(await self._session.write(KvIncr(key=key, by=by, **fence(if_lock))))
 
+    @verb
     async def sadd(self, key: str, member: str, *, if_lock: Fence | None = None) -> int:
         """Adds a member to a set. Returns 1 if it is new, otherwise 0."""
         return int(
-            await self._client._write(KvSetAdd(key=key, member=str(member), **fence(if_lock)))
+            await self._session.write(KvSetAdd(key=key, member=str(member), **fence(if_lock)))
         )
 
+    @verb
     async def srem(self, key: str, member: str, *, if_lock: Fence | None = None) -> int:
         """Removes a member from a set. Returns 1 if it was present, otherwise 0."""
         return int(
-            await self._client._write(KvSetRemove(key=key, member=str(member), **fence(if_lock)))
+            await self._session.write(KvSetRemove(key=key, member=str(member), **fence(if_lock)))
         )
 
+    @verb
     async def smembers(self, key: str) -> builtins.list[str]:
         """Returns a set's members in insertion order, or `[]` if the key does not exist."""
         item = await self._item(key)
@@ -182,7 +184,7 @@ class AsyncStore(AsyncNoun):
     async def _first(
         self, key: str, is_it: Callable[[Value | None], bool], waiting: Waiting
     ) -> Value | None:
-        answers = self._client._follow(KvGet(key=key), KvView | None)  # type: ignore[arg-type]
+        answers = self._session.follow(KvGet(key=key), KvView | None)  # type: ignore[arg-type]
         async with contextlib.aclosing(answers):
             async for item in answers:
                 value = _value(key, item)
@@ -212,29 +214,29 @@ class AsyncStore(AsyncNoun):
             return KvPut(key=key, value=value, binary=True)
 
         first, last = ([*starmap(write_of, part.items())] for part in (values, then))
-        if self._client._attempt:
+        if self._session.attempt:
             for batch in _batches(first + last):
                 await self._commit_keys(batch)
             return
         # The audit log names each key that a person writes, but not those of a transaction.
         for start in range(0, len(first), SAVER_REQUESTS_AT_ONCE):
             await asyncio.gather(
-                *map(self._client._write, first[start : start + SAVER_REQUESTS_AT_ONCE])
+                *map(self._session.write, first[start : start + SAVER_REQUESTS_AT_ONCE])
             )
         for write in last:
-            await self._client._write(write)
+            await self._session.write(write)
 
     async def _commit_keys(self, writes: Sequence[_KeyWrite]) -> None:
         try:
-            await self._client._write(CommitEffects(effects=tuple(writes)))
+            await self._session.write(CommitEffects(effects=tuple(writes)))
         except Conflict as error:
             if error.reason != "cas_failed":
                 raise
             for write in writes:  # a failed comparison has rejected the other writes too
-                await self._client._write(write)
+                await self._session.write(write)
 
     async def _item(self, key: str) -> KvView | None:
-        return await self._client._read(KvGet(key=key), KvView | None)  # type: ignore[arg-type]
+        return await self._session.read(KvGet(key=key), KvView | None)  # type: ignore[arg-type]
 
 
 def _batches(writes: Sequence[_KeyWrite]) -> list[list[_KeyWrite]]:

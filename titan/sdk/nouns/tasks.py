@@ -8,26 +8,29 @@ import shlex
 from titan.api.tasks import GetTask, ListTasks, TaskView
 from titan.errors import NotFound
 from titan.sdk.listing import selected
-from titan.sdk.nouns import AsyncNoun
+from titan.sdk.nouns import M, Noun, verb
 from titan.spec.namespaces import as_option
 
 
-class AsyncTasks(AsyncNoun):
+class Tasks(Noun[M]):
     """The operations of `titan tasks`."""
 
+    @verb
     async def list(self, *, limit: int | None = None, search: str = "") -> builtins.list[TaskView]:
         """Returns the tasks that have detached calls, by name. Counts include archived calls."""
         return selected(
             "tasks list",
-            await self._client._read(ListTasks(), list[TaskView]),
+            await self._session.read(ListTasks(), list[TaskView]),
             limit=limit,
             search=search,
         )
 
+    @verb
     async def get(self, name: str) -> TaskView:
         """Returns a task with its groups of failures and its last hour. Raises `NotFound`."""
-        return await self._client._read(GetTask(name=name), TaskView)
+        return await self._session.read(GetTask(name=name), TaskView)
 
+    @verb
     async def pause(self, name: str, *, reason: str = "") -> bool:
         """Holds a task's detached calls, also future ones. Running calls continue. Returns True.
 
@@ -42,6 +45,7 @@ class AsyncTasks(AsyncNoun):
             raise NotFound(str(error), hint=f"to hold its future calls anyway: {command}") from None
         return await self._client.runs.pause(pipeline=name, reason=reason)
 
+    @verb
     async def resume(self, name: str, *, reason: str = "") -> bool:
         """Removes a task's pause. Returns whether it was paused. Raises `NotFound`."""
         if await self._client.runs.resume(pipeline=name, reason=reason):

@@ -5,23 +5,37 @@ from __future__ import annotations
 import builtins
 import contextlib
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import Final
 
-from titan.api.security import AccessTokenView, JoinTokenView, UserView
+from titan.api.security import (
+    AccessTokenView,
+    AddAccessToken,
+    AddJoinToken,
+    JoinTokenView,
+    RevokeAccessToken,
+    RevokeJoinToken,
+    UserView,
+)
 from titan.common.user_log import warn_caller
 from titan.errors import AccessDenied, UserError
 from titan.ids import DEFAULT_NAMESPACE
-from titan.sdk.access import JOINERS, _as_not_found, _limits, user_command
+from titan.sdk.access import JOINERS, _as_not_found, _limits, draw_join_token, user_command
 from titan.sdk.listing import one_named, selected
-from titan.sdk.nouns import AsyncNoun
+from titan.sdk.nouns import M, Noun, verb
 from titan.security.permissions import ROLES
+from titan.security.tokens import ACCESS, Token
 from titan.spec.durations import Duration, seconds_of
 from titan.spec.namespaces import ALL, read_roles
+from titan.spec.worker_policy import worker_policy
+
+_JOIN_TOKEN_S: Final = 24 * 3600
+_ACCESS_TOKEN_S: Final = 90 * 24 * 3600
 
 
-class AsyncTokens(AsyncNoun):
+class Tokens(Noun[M]):
     """The operations of `titan tokens`."""
 
+    @verb
     async def list(
         self, *, limit: int | None = None
     ) -> builtins.list[JoinTokenView | AccessTokenView]:
@@ -29,6 +43,7 @@ class AsyncTokens(AsyncNoun):
         found = await self._client.trust()
         return selected("tokens list", [*found.tokens, *found.access], limit=limit)
 
+    @verb
     async def create(
         self,
         user: str = "",
@@ -52,30 +67,50 @@ class AsyncTokens(AsyncNoun):
 
         `ttl` defaults to one day for a join token, and to 90 days otherwise.
         """
-        valid_s = seconds_of(ttl, "ttl")
-        lifetime: dict[str, Any] = {} if valid_s is None else {"valid_s": valid_s}
+        default_s = _JOIN_TOKEN_S if user in JOINERS else _ACCESS_TOKEN_S
+        valid_ms = int(seconds_of(default_s if ttl is None else ttl, "ttl") * 1000)
         if require_isolation and user != "worker":
             raise UserError("only a worker's token can require isolation")
         if user in JOINERS:
             if may or role or (in_namespaces and user != "worker"):
                 what = "scopes are" if may else "a role is" if role else "namespaces are"
                 raise UserError(f"{what} for access tokens, not join tokens")
-            return await self._client.create_join_token(
-                user, uses=1 if uses is None else uses, namespaces=in_namespaces,
-                require_isolation=require_isolation, about=name, **lifetime,
-            )  # fmt: skip
+            policy = worker_policy(in_namespaces, requires_isolation=require_isolation)
+            token = await draw_join_token(self._session, user)
+            await self._session.write(
+                AddJoinToken(
+                    id=token.id,
+                    role=user,
+                    digest=token.digest,
+                    valid_ms=valid_ms,
+                    uses=1 if uses is None else uses,
+                    policy=policy,
+                    about=name,
+                )
+            )
+            return str(token)
         if uses:  # an access token is unlimited, as 0 asks
             raise UserError("a number of uses is for join tokens, not access tokens")
-        _limits(in_namespaces, may)  # before a user is created
+        roles, scopes = _limits(in_namespaces, may)  # before a user is created
         if not user:
             user = (await self._client.who_am_i()).name
             if not user:
                 raise UserError("specify whose token it is: you are not logged in as a user")
         elif await self._is_new_user(user, is_limited=bool(may or in_namespaces)):
             command = user_command(user, role="submitter", namespaces=in_namespaces or None)
-            await self._client._write(command)
-        token = await self._client.create_access_token(
-            user, role=role, about=name, may=may, namespaces=in_namespaces, **lifetime
+            await self._session.write(command)
+        token = Token.draw(ACCESS)
+        await self._session.write(
+            AddAccessToken(
+                id=token.id,
+                digest=token.digest,
+                owner=user,
+                valid_ms=valid_ms,
+                role=role,
+                about=name,
+                may=scopes,
+                namespaces=roles,
+            )
         )
         with contextlib.suppress(AccessDenied):  # only admins can list users
             for owner in await self._client.users.list() if role or in_namespaces else ():
@@ -84,13 +119,19 @@ class AsyncTokens(AsyncNoun):
                 ):
                     text = f"a token has no more rights than its user, and {user} {lacks}"
                     warn_caller("unused_setting", text)
-        return token
+        return str(token)
 
+    @verb
     async def delete(self, token: str) -> None:
         """Revokes a token, given its ID or name. Raises `NotFound`."""
+        found = await self.list()
+        if any(one.about == token for one in found):
+            token = one_named("tokens list", found, token).id
+        is_join = any(one.id == token and isinstance(one, JoinTokenView) for one in found)
         with _as_not_found():
-            await self._client.revoke_token(await self._token_id(token))
+            await self._session.write((RevokeJoinToken if is_join else RevokeAccessToken)(id=token))
 
+    @verb
     async def get(self, token: str) -> JoinTokenView | AccessTokenView:
         """Returns one of `list`, given its ID or name. Raises `NotFound`."""
         return one_named("tokens list", await self.list(), token)
@@ -98,11 +139,6 @@ class AsyncTokens(AsyncNoun):
     async def _is_new_user(self, user: str, *, is_limited: bool) -> bool:
         """Whether creating such an access token also creates its user."""
         return is_limited and all(one.name != user for one in await self._client.users.list())
-
-    async def _token_id(self, token: str) -> str:
-        found = await self.list()
-        is_name = any(one.about == token for one in found)
-        return one_named("tokens list", found, token).id if is_name else token
 
 
 def _beyond(user: UserView, role: str, namespaces: Mapping[str, str]) -> str:

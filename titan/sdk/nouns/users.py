@@ -7,19 +7,30 @@ import contextlib
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from titan.api.security import InviteUser, OwnedView, RevokeLogins, UserView
+from titan.api.security import (
+    EndSessions,
+    HandOver,
+    InviteUser,
+    ListOwned,
+    OwnedView,
+    RemoveUser,
+    RevokeLogins,
+    UserView,
+)
 from titan.common.moments import Moment, check_moments
 from titan.errors import AccessDenied
-from titan.sdk.access import _as_not_found, user_command
+from titan.sdk.access import _as_not_found, draw_join_token, user_command
+from titan.sdk.caller import several
 from titan.sdk.listing import one_named, selected
-from titan.sdk.nouns import AsyncNoun
+from titan.sdk.nouns import M, Noun, verb
 from titan.spec.durations import Duration, seconds_of
 from titan.spec.namespaces import read_roles
 
 
-class AsyncUsers(AsyncNoun):
+class Users(Noun[M]):
     """The operations of `titan users`."""
 
+    @verb
     async def list(
         self, *, limit: int | None = None, since: Moment | None = None, until: Moment | None = None
     ) -> builtins.list[UserView]:
@@ -29,6 +40,7 @@ class AsyncUsers(AsyncNoun):
             "users list", (await self._client.trust()).users, limit=limit, since=since, until=until
         )
 
+    @verb
     async def set(
         self,
         name: str,
@@ -59,9 +71,10 @@ class AsyncUsers(AsyncNoun):
             sso=sso,
             namespaces=in_namespaces,
         )
-        await self._client._write(command)
+        await self._session.write(command)
         return await self.get(name)
 
+    @verb
     async def delete(
         self,
         name: str,
@@ -76,8 +89,13 @@ class AsyncUsers(AsyncNoun):
         firing. Raises `NotFound`.
         """
         with _as_not_found():
-            await self._client.remove_user(name, to=new_owner, pause=pause, keep_tokens=keep_tokens)
+            await self._session.write(
+                RemoveUser(
+                    name=name, successor=new_owner, pause=pause, keep_tokens=several(keep_tokens)
+                )
+            )
 
+    @verb
     async def invite(
         self,
         name: str,
@@ -95,42 +113,47 @@ class AsyncUsers(AsyncNoun):
         roles = None if in_namespaces is None else read_roles(in_namespaces)
         return await self._invite(name, valid_s=valid_s, role=role, namespaces=roles)
 
+    @verb
     async def revoke(self, name: str) -> None:
         """Revokes a user's certificates and sessions. The role, password and access tokens are kept."""
-        await self._client._write(RevokeLogins(name=name))
+        await self._session.write(RevokeLogins(name=name))
 
+    @verb
     async def logout(self, name: str) -> None:
         """Ends a user's dashboard sessions and password logins. Raises `NotFound`."""
         with _as_not_found():
-            await self._client.end_sessions(name)
+            await self._session.write(EndSessions(owner=name))
 
+    @verb
     async def owned(self, name: str) -> builtins.list[OwnedView]:
         """Returns a user's schedules, triggers and active runs, and the tokens they hold or issued.
 
         The list has at most 1,000 items besides the tokens.
         Raises `NotFound` for a name that is no user's and owns nothing.
         """
-        found = await self._client.list_owned(name)
+        found = await self._session.read(ListOwned(name=name), list[OwnedView])
         if not found:
             with contextlib.suppress(AccessDenied):
                 one_named("users list", await self.list(), name)
         return found
 
+    @verb
     async def hand_over(self, name: str, *, new_owner: str = "", pause: bool = False) -> None:
         """Transfers the schedules, triggers and active runs of a current or removed user to another.
 
         `pause` pauses the schedules and triggers. Raises `NotFound` as `users.owned` does.
         """
         await self.owned(name)
-        await self._client.hand_over(name, to=new_owner, pause=pause)
+        await self._session.write(HandOver(name=name, successor=new_owner, pause=pause))
 
+    @verb
     async def get(self, name: str) -> UserView:
         """Returns one of `list`, given its name. Raises `NotFound`."""
         return one_named("users list", await self.list(), name)
 
     async def _invite(self, name: str, *, valid_s: float, **fields: Any) -> str:
-        token, valid_ms = await self._client._draw_join_token("user"), int(valid_s * 1000)
-        await self._client._write(
+        token, valid_ms = await draw_join_token(self._session, "user"), int(valid_s * 1000)
+        await self._session.write(
             InviteUser(name=name, id=token.id, digest=token.digest, valid_ms=valid_ms, **fields)
         )
         return str(token)

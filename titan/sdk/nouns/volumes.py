@@ -23,33 +23,36 @@ from titan.common.polling import Poll
 from titan.common.user_log import warn
 from titan.errors import Conflict, NotFound, TimedOut, UserError
 from titan.sdk.listing import one_named, selected
-from titan.sdk.nouns import AsyncNoun
+from titan.sdk.nouns import M, Noun, verb
 from titan.spec.backups import why_not_times
 from titan.spec.durations import Duration, seconds_of
 
 _POLL_S: Final = 0.05
 
 
-class AsyncVolumes(AsyncNoun):
+class Volumes(Noun[M]):
     """The operations of `titan volumes`."""
 
+    @verb
     async def list(self, *, limit: int | None = None, state: str = "") -> builtins.list[VolumeView]:
         """Returns the persistent volumes by name, each with its worker, its job and its snapshots."""
         return selected(
             "volumes list",
-            await self._client._read(ListVolumes(), list[VolumeView]),
+            await self._session.read(ListVolumes(), list[VolumeView]),
             limit=limit,
             state=state,
         )
 
+    @verb
     async def delete(self, name: str, *, allow_two_writers: bool = False) -> None:
         """Deletes a volume with its snapshots and replaced folders.
 
         `allow_two_writers` is as for `volumes.restore`. Raises `NotFound`, or `Conflict` while a job
         uses it.
         """
-        await self._client._write(DeleteVolume(name=name, allow_two_writers=allow_two_writers))
+        await self._session.write(DeleteVolume(name=name, allow_two_writers=allow_two_writers))
 
+    @verb
     async def snapshot(
         self, name: str, *, stop: bool = False, timeout: Duration | None = None
     ) -> VolumeSnapshot:
@@ -59,9 +62,9 @@ class AsyncVolumes(AsyncNoun):
         Raises `NotFound`, `Conflict`, or `TimedOut` after `timeout` seconds while the snapshot continues.
         """
         timeout = seconds_of(timeout)
-        number = await self._client._write(SnapshotVolume(name=name, stop=stop))
+        number = await self._session.write(SnapshotVolume(name=name, stop=stop))
         poll = Poll(_POLL_S, timeout_s=timeout)
-        while found := await self._client._read(ListVolumes(name=name), list[VolumeView]):
+        while found := await self._session.read(ListVolumes(name=name), list[VolumeView]):
             volume = found[0]
             for snapshot in volume.snapshots:
                 if snapshot.number == number:
@@ -79,6 +82,7 @@ class AsyncVolumes(AsyncNoun):
                 raise TimedOut(f"the snapshot of volume '{name}' is not finished yet")
         raise Conflict(f"volume '{name}' was deleted during its snapshot")
 
+    @verb
     async def snapshots(
         self,
         name: str,
@@ -97,6 +101,7 @@ class AsyncVolumes(AsyncNoun):
             until=until,
         )
 
+    @verb
     async def restore(
         self, name: str, *, snapshot: int = 0, stop: bool = False, allow_two_writers: bool = False
     ) -> int:
@@ -106,13 +111,14 @@ class AsyncVolumes(AsyncNoun):
         `stop` stops the job that uses it now, which starts again. `allow_two_writers` accepts that the
         last writer may still be running on an offline worker. Raises `NotFound`, `Conflict`.
         """
-        number: int = await self._client._write(
+        number: int = await self._session.write(
             RestoreVolume(
                 name=name, snapshot=snapshot, stop=stop, allow_two_writers=allow_two_writers
             )
         )
         return number
 
+    @verb
     async def schedule(
         self,
         name: str,
@@ -132,18 +138,21 @@ class AsyncVolumes(AsyncNoun):
         if timezone and not cron:
             raise UserError("a time zone needs a cron expression")
         every_ms = int((seconds_of(every, "every") or 0) * 1000)
-        await self._client._write(
+        await self._session.write(
             ScheduleSnapshots(name=name, every_ms=every_ms, cron=cron, timezone=timezone, stop=stop)
         )
 
+    @verb
     async def unschedule(self, name: str) -> bool:
         """Ends a volume's scheduled snapshots. Returns whether it had a schedule. Raises `NotFound`."""
-        return bool(await self._client._write(UnscheduleSnapshots(name=name)))
+        return bool(await self._session.write(UnscheduleSnapshots(name=name)))
 
+    @verb
     async def folders(self, name: str) -> builtins.list[FolderView]:
         """Returns a volume's current folder, then its replaced and unknown ones. Raises `NotFound`."""
         return list((await self._volume(name)).folders)
 
+    @verb
     async def adopt(
         self,
         name: str,
@@ -158,7 +167,7 @@ class AsyncVolumes(AsyncNoun):
         With `empty`, the volume starts empty instead. Its other folders are kept. `stop` and
         `allow_two_writers` are as for `volumes.restore`. Raises `NotFound`, `Conflict`, `UserError`.
         """
-        adopted: str = await self._client._write(
+        adopted: str = await self._session.write(
             AdoptFolder(
                 name=name,
                 folder=folder,
@@ -169,10 +178,12 @@ class AsyncVolumes(AsyncNoun):
         )
         return adopted
 
+    @verb
     async def delete_folder(self, name: str, folder: str) -> None:
         """Deletes a replaced or unknown folder of a volume. Raises `NotFound`, `UserError`."""
-        await self._client._write(DeleteFolder(name=name, folder=folder))
+        await self._session.write(DeleteFolder(name=name, folder=folder))
 
+    @verb
     async def get(self, name: str) -> VolumeView:
         """Returns one of `list`, given its name. Raises `NotFound`."""
         return one_named("volumes list", await self.list(), name)

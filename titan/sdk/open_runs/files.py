@@ -51,13 +51,13 @@ _DONE: Final = {"file": "wrote", "folder": "used", "deleted": "deleted"}
 
 
 class JobFiles(Protocol):
-    """The files that jobs have stored as artifacts or left on their workers. `ArtifactsApi` has these."""
+    """The files that jobs have stored as artifacts or left on their workers. `ArtifactFiles` has these."""
 
-    async def _file_sets(self, run: RunId, job: str, /) -> list[_FileSet]: ...
-    async def _get_outputs(self, files: dict[Path, JobFile], /) -> object: ...
-    async def _save_sets(self, sets: Iterable[_FileSet], to: Path) -> list[Path]: ...
-    async def _left_listing(self, job: JobView) -> list[LeftFile]: ...
-    async def _download_left_files(
+    async def file_sets(self, run: RunId, job: str, /) -> list[_FileSet]: ...
+    async def get_outputs(self, files: dict[Path, JobFile], /) -> object: ...
+    async def save_sets(self, sets: Iterable[_FileSet], to: Path) -> list[Path]: ...
+    async def left_listing(self, job: JobView) -> list[LeftFile]: ...
+    async def download_left_files(
         self, job: JobView, to: Path, *, only: Container[str]
     ) -> list[Path]: ...
 
@@ -287,7 +287,7 @@ async def _stored(cluster: Cluster, calls: list[_Call]) -> dict[_Call, _Stored]:
     sets = {
         (run, one.job): one
         for run in dict.fromkeys(call.run for call in calls)
-        for one in await cluster.files()._file_sets(run, "")
+        for one in await cluster.files().file_sets(run, "")
     }
     return {
         call: _Stored(
@@ -308,7 +308,7 @@ async def _changes(cluster: Cluster, stored: dict[_Call, _Stored]) -> dict[_Call
             for file in (artifacts.files if artifacts else ())
             if file.path == CALL_CHANGES_FILE
         }
-        await cluster.files()._get_outputs(dict(records.values()))
+        await cluster.files().get_outputs(dict(records.values()))
         for call, (path, _) in records.items():
             found[call] = changes = msgspec.json.decode(path.read_bytes(), type=CallChanges)
             if not all(is_inside(to_name(one)) for one in (*changes.deleted, *changes.folders)):
@@ -323,7 +323,7 @@ async def _versions(
     for file in stored.artifacts.files if stored.artifacts else ():
         if file.path != CALL_CHANGES_FILE:
             found[file.path] = _Version(call, "file", file.size, file.digest)
-    for large in await cluster.files()._left_listing(stored.large) if stored.large else ():
+    for large in await cluster.files().left_listing(stored.large) if stored.large else ():
         found[large.path] = _Version(call, "file", large.size)
     above = dict.fromkeys(_folders_above(found), _Version(call, "folder"))
     return dict.fromkeys(changes.deleted, _Version(call, "deleted")) | above | found
@@ -507,5 +507,5 @@ async def _fetch(
             files = [one for one in artifacts.files if one.path in paths]
             sets.append(artifacts._replace(files=files))
         if large is not None and not all(final[path].digest for path in paths):
-            written += await cluster.files()._download_left_files(large, to, only=paths)
-    return [*written, *await cluster.files()._save_sets(sets, to)]
+            written += await cluster.files().download_left_files(large, to, only=paths)
+    return [*written, *await cluster.files().save_sets(sets, to)]

@@ -66,7 +66,7 @@ class AsyncTaskContext(TaskFacts):
     def __init__(self, client: AsyncClient, me: Identity | None = None) -> None:
         super().__init__(me or identity())
         self.client = client
-        self._cluster = client._cluster
+        self._cluster = client._session
         self.steps = Steps(self._cluster, me or identity())
         self._published: Look = {}  # the checkpoint folder, when this process last published it
         self._newest: ReportProgress | None = None  # waits for its turn
@@ -210,7 +210,9 @@ class AsyncTaskContext(TaskFacts):
         running if this task is cancelled or times out.
         """
         listed = as_list(jobs)
-        await self._write(await self.client._addition(self.run, listed, detached=detached))
+        await self._write(
+            await self.client._session.submitter.addition(self.run, listed, detached=detached)
+        )
 
     @contextlib.asynccontextmanager
     async def commit(self, *, if_lock: Fence | None = None) -> AsyncIterator[Commit]:

@@ -15,12 +15,12 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Seque
 from functools import partial
 from typing import Any, Final, TypeVar
 
-from titan.api.commands import VERSION
 from titan.common.deadlines import time_left_s
 from titan.common.singletons import OVERLAPPING
 from titan.errors import ProtocolError, TitanError
 from titan.limits import RECORDS_AT_ONCE
 from titan.sdk.transport.retry import Transport, _job_token, _may_have_happened
+from titan.spec.versions import VERSION
 from titan.wire.connection import Connection
 from titan.wire.messages import Message
 

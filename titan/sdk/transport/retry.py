@@ -22,7 +22,6 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 import msgspec
 
-from titan.api.commands import VERSION
 from titan.common.backoff import Backoff
 from titan.common.deadlines import time_left_s
 from titan.common.polling import Poll
@@ -55,6 +54,7 @@ from titan.limits import (
 from titan.sdk.transport.dials import Dials
 from titan.sdk.transport.discovery import follow_members, namespace_of_process
 from titan.spec.namespaces import checked_namespace
+from titan.spec.versions import VERSION
 from titan.wire import mixed_clusters
 from titan.wire.cluster_owners import OTHER_USER
 from titan.wire.connection import Connection

@@ -83,7 +83,7 @@ class MasterInfo(Message, frozen=True, kw_only=True, tag="master"):
     is_learner: bool = False  # receives the log and does not count yet
     why_learner: str = ""  # what keeps it from voting, if the leader knows
     unready: dict[str, str] = {}  # the same by learner, from the leader to another master
-    version: int = 1  # of the commands that it can read; see titan.api.commands.VERSION
+    version: int = 1  # of the commands that it can read; see titan.spec.versions.VERSION
     now_ms: int = 0  # its time of day
     impostor: str = ""  # another master lives at the address of this one: its id
     cluster_version: int = 0  # of the cluster, as far as this master has heard

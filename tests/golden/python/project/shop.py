@@ -57,7 +57,7 @@ def billing(day: date, is_killed: bool = False) -> str:
 
     def queue_call():
         price.submit(order)
-        while len(current().client.list_jobs(current().run)) < 3:
+        while len(current().client.jobs.list(current().run)) < 3:
             pass
 
     if is_killed:
