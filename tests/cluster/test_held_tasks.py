@@ -345,7 +345,7 @@ from titan.spec.model import JobSpec
 me = current()
 if me.number == 1:
     old = JobSpec(id="a.f.0123456789ab", argv=(b"true",), edition=1)
-    me._call(me._there()._session.write(AddJobs(run=me.run, jobs=(old,))))
+    me._call(me._there()._write(AddJobs(run=me.run, jobs=(old,))))
     raise SystemExit(1)
 step("next", bool)
 """

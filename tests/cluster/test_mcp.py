@@ -128,7 +128,7 @@ async def it_finds_a_failure_and_repairs_the_live_run_after_a_yes(
         assert (await single.client.jobs.get("load2", run=run)).id == "load2"
         assert await single.client.jobs.wait(run, "report", timeout=30) == "COMPLETED"
 
-        half = [{"add_yaml": "jobs: [{id: never, command: 'rm -r x'}]"}, {"rerun": "DAG-watch"}]
+        half = [{"add_yaml": "jobs: [{id: never, command: 'rm -r x'}]"}, {"rerun": "watch"}]
         plan = await say(client, "plan_change", run=run, changes=half)
         assert "rm -r x" in plan  # people see what they say yes to
         await refused(client, "apply_change", plan=re.search(r"plan='(\w+)'", plan)[1])

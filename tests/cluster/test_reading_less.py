@@ -82,7 +82,7 @@ async def test_a_sync_uploads_a_shared_project_once(shared, tmp_path, packed):  
     repo = new_repo(tmp_path / "repo", {f"{one}.yaml": f"# {one}\n{GOOD}" for one in "abc"})
     (folder := tmp_path / "copy").mkdir()
     files = Repository(folder, check_out(str(repo), "main", folder), below="").pipelines(synced=())
-    await sync._session.submitter.upload(shared.client, list(files.values()))
+    await sync._upload(shared.client, list(files.values()))
     assert len(packed) == 2  # for the plan, and for the upload
     for file in files.values():
         assert await shared.client._session.blobs.fetch(file.loaded.source.digest)

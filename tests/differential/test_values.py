@@ -58,7 +58,7 @@ from titan.limits import (
 )
 from titan.sdk import OpenRun, Pipeline, TitanClient, ValueRef, task
 from titan.sdk.futures import session
-from titan.sdk.values import _serialized
+from titan.sdk.values import serialized
 from titan.spec.call_values import Large
 from titan.spec.model import BlobRef, Call
 
@@ -152,7 +152,7 @@ class Trip:
         if not self.serializer:
             self.stored[str(len(self.stored))] = stored_value(value)
             return Large(len(self.stored) - 1)
-        content, stored = _serialized(value, self.serializer)
+        content, stored = serialized(value, self.serializer)
         self.stored[stored.digest] = bytes(content)
         return stored
 

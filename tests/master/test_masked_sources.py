@@ -73,7 +73,7 @@ async def test_only_those_who_can_submit_get_the_exact_source(machines, tmp_path
         (saved,) = await viewer.pipelines.list()
         for digest in (saved.bundle, saved.digests[-1]):
             with pytest.raises(AccessDenied, match="viewers can read"):
-                await viewer._download(digest, len, offset=0, length=0)
+                await viewer._session.blobs.download(digest, len, offset=0, length=0)
 
 
 def test_a_header_that_claims_gigabytes_is_refused_unread():

@@ -191,7 +191,7 @@ def test_the_nouns_work_in_both_clients(shared):
 def test_the_nouns_read_numbers_and_times_as_the_commands_do(shared):
     with TitanClient(shared.addresses) as client:
         client.channels.set("a", "http://127.0.0.1:1/", on={"late": 90}, digest=900)
-        client.channels.set("b", "http://127.0.0.1:1/", on={"late": 90})
+        client.channels.set("b", "http://127.0.0.1:1/", on={"late": "90ms"})
         assert [one.on for one in client.channels.list()] == [{"late": 90_000}, {"late": 90}]
         for name in "ab":
             client.channels.delete(name)

@@ -256,7 +256,7 @@ def test_the_reference_shows_every_verb_of_a_noun(path: str, kind: type) -> None
         noun = attrgetter(path)(client)
         for name in members(kind) - {*parts}:
             assert getattr(noun, name).__doc__, name
-            assert not inspect.iscoroutinefunction(getattr(noun, name)), name
+            assert not inspect.iscoroutinefunction(inspect.unwrap(getattr(noun, name))), name
             assert signature(getattr(noun, name)) == signature(getattr(kind, name))
 
 

@@ -105,7 +105,7 @@ if sys.argv[1] == "effects":
 elif me.number == 1:
     agent = RecordStep(key="k", name="agent", work="titan.integrations.pydantic_ai._new_run")
     call = AddJobs(run=me.run, jobs=(JobSpec(id="a.f.0123456789ab", argv=(b"true",), edition=1),))
-    me._call(me._there()._session.write(agent if sys.argv[1] == "agent" else call))
+    me._call(me._there()._write(agent if sys.argv[1] == "agent" else call))
 sys.exit(me.number == 1)
 """
 

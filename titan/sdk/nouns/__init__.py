@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import functools
 import importlib
+import inspect
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
 from types import MethodType
 from typing import (
@@ -104,6 +105,8 @@ class Verb(Generic[P, A, B]):
             client = cast("TitanClient", noun._blocking)
             return block(client, function(client._there()._noun(type(noun)), *args, **kwargs))
 
+        # Whoever unwraps it, as `step` does, must not take it for asynchronous.
+        vars(blocking)["__signature__"] = inspect.signature(vars(blocking).pop("__wrapped__"))
         self._function, self._blocking = function, blocking
 
     @overload
