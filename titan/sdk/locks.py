@@ -28,7 +28,7 @@ from titan.sdk.store import ttl_ms_of
 from titan.spec.durations import Duration, seconds_of
 
 if TYPE_CHECKING:
-    from titan.sdk.session import Session
+    from titan.sdk.async_client import AsyncClient
 
 
 _PARTS: Final = 3  # a hold and a place in a queue are renewed when a third of their time is over
@@ -43,7 +43,7 @@ class AsyncLock:
 
     def __init__(
         self,
-        session: Session,
+        client: AsyncClient,
         name: str,
         *,
         ttl_s: float,
@@ -53,7 +53,7 @@ class AsyncLock:
     ) -> None:
         self._name = name
         self._token = 0
-        self._session = session
+        self._session = client._session
         self._ttl_ms = ttl_ms_of(ttl_s)
         self._timeout_s = timeout
         self._slots = slots

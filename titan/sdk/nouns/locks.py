@@ -41,7 +41,7 @@ class Locks(Noun[M]):
         """
         ttl_s = seconds_of(ttl, "ttl")
         timeout = seconds_of(timeout)
-        return AsyncLock(self._session, name, ttl_s=ttl_s, timeout=timeout, slots=slots, data=data)
+        return AsyncLock(self._client, name, ttl_s=ttl_s, timeout=timeout, slots=slots, data=data)
 
     @verb
     async def get(self, name: str) -> LockView:
