@@ -119,6 +119,12 @@ def test_the_client_refuses_an_unknown_state(recorder):
     assert on_client(recorder, "jobs.list", run=RUNS[0], state="x").error.startswith("UserError")
 
 
+def test_an_empty_pipeline_is_not_the_whole_cluster(recorder):
+    outcome = titan(recorder, "cluster retention set --pipeline '' --runs 1")
+    assert outcome.error.startswith("UserError")
+    assert not outcome.sent
+
+
 def test_the_end_of_a_log_is_cut_at_lines():
     from titan.sdk.logs import last_lines
 

@@ -305,6 +305,8 @@ def set_retention(
         and click.get_current_context().get_parameter_source("name") is ParameterSource.COMMANDLINE
     ):
         raise UserError("the namespace is empty", hint="leave it out for the whole cluster")
+    if pipeline == "":
+        raise UserError("--pipeline is empty", hint="leave it out for the whole cluster")
     is_change = reset or {runs, jobs, keep_s, size, files_s, history_s, completed_s} != {None}
     if is_change and pipeline is None and not name:
         check_whole_cluster(
