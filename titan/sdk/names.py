@@ -36,7 +36,7 @@ from titan.api.origins import date_words, given_words
 from titan.api.runs import RunView
 from titan.api.services import ListServices, ServiceView
 from titan.errors import Conflict, NotFound, TitanError, UserError
-from titan.ids import is_run_id, split_call_id
+from titan.ids import is_run_id, split_call_id, strip_v1_prefix
 from titan.limits import NAME_CANDIDATES_MAX
 from titan.spec.gates import gate_id
 
@@ -203,7 +203,8 @@ async def resolve_gate(session: Session, target: Target) -> Target:
     """`resolve` for an assistant's decision. A gate may also be named by the job that it follows."""
     if target.run:
         return await resolve(session, target, pick=Pick.ACTIVE)
-    names = target.job, gate_id(target.job)
+    names = {target.job, strip_v1_prefix(target.job)}  # The master accepts both.
+    names |= {gate_id(name) for name in names}
     waiting = {
         gate.run: gate
         for gate in await session.read(ListGates(), list[GateView])
