@@ -31,7 +31,6 @@ if TYPE_CHECKING:
     from titan.sdk import AsyncClient
 
 T = TypeVar("T")
-Client = TypeVar("Client", bound="AsyncClient")
 Command = Callable[..., Any]
 
 RUNS_SEARCHED: Final = 20  # newest ones, for a name that is like the one typed
@@ -170,11 +169,11 @@ async def found_job(client: AsyncClient, target: Target) -> JobView:
 
 
 def about(
-    target: Target, work: Callable[[Client], Awaitable[T]]
-) -> Callable[[Client], Awaitable[T]]:
+    target: Target, work: Callable[[AsyncClient], Awaitable[T]]
+) -> Callable[[AsyncClient], Awaitable[T]]:
     """The same work; what it does not find is told with the name that was probably meant."""
 
-    async def asked(client: Client) -> T:
+    async def asked(client: AsyncClient) -> T:
         try:
             return await work(client)
         except NotFound as error:
@@ -185,12 +184,12 @@ def about(
 
 def among(
     name: str,
-    known: Callable[[Client], Awaitable[Iterable[Named]]],
-    work: Callable[[Client], Awaitable[T]],
-) -> Callable[[Client], Awaitable[T]]:
+    known: Callable[[AsyncClient], Awaitable[Iterable[Named]]],
+    work: Callable[[AsyncClient], Awaitable[T]],
+) -> Callable[[AsyncClient], Awaitable[T]]:
     """The same work; when there is no such `name`, the known one that is like it is told."""
 
-    async def asked(client: Client) -> T:
+    async def asked(client: AsyncClient) -> T:
         try:
             return await work(client)
         except NotFound as error:

@@ -168,7 +168,7 @@ class Blobs:
                 raise UserError(f"bundle {digest[:12]}…: {error}") from None
 
     async def times_of(self, bundle: Bundle | None) -> Digest:
-        """The digest of the modification times that `_put_bundle` stores; "" if it stores none."""
+        """The digest of the modification times that `put_bundle` stores; "" if it stores none."""
         if bundle is None or not bundle.times:
             return Digest("")
         return Digest(hashlib.sha256(bundle.times).hexdigest())

@@ -27,9 +27,8 @@ if TYPE_CHECKING:
     from titan.sdk.signals import Signal
 
 COMMIT_BYTES_MAX: Final = ENTRY_BYTES_MAX - ENTRY_MARGIN_BYTES
-Later = Callable[
-    ["AsyncClient"], Awaitable[Command]
-]  # an effect that needs files to be there first
+# An effect that needs files to be there first.
+Later = Callable[["AsyncClient"], Awaitable[Command]]
 
 
 class Answer:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 
 import click
 import msgspec
@@ -16,9 +16,6 @@ from titan.errors import TitanError, UserError
 from titan.spec.channels import is_catalog
 from titan.spec.notify import KINDS, LINEAGE, read_rules, written_rules
 from titan.spec.pace import written_pace
-
-if TYPE_CHECKING:
-    pass
 
 
 @click.group(cls=Group)

@@ -9,7 +9,7 @@ import shutil
 import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 from click.core import ParameterSource
@@ -25,9 +25,6 @@ from titan.cli.servers.systemd_units import NODE, WORKER, Service, keeps_jobs, u
 from titan.common.atomic_files import replace_file
 from titan.errors import UserError
 from titan.files.data_folders import NODE_WORKER
-
-if TYPE_CHECKING:
-    pass
 
 _TOKEN: Final = "TITAN_TOKEN"  # noqa: S105 - what the variable is called
 _OPTIONS: Final = "TITAN_OPTIONS"

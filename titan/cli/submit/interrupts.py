@@ -60,9 +60,8 @@ async def watched(
     the cluster. A run that does not outlive this command ends with it."""
     if not outlives or not is_asked():
         try:
-            waiting = await client._session.waits.begin(
-                Wait(run=run)
-            )  # this command may be a job's
+            # This command may be a job's.
+            waiting = await client._session.waits.begin(Wait(run=run))
             waiting.blocks_task = True
             async with waiting.lending():
                 return await watching
