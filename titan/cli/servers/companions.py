@@ -54,7 +54,9 @@ async def run_worker(
     worker = Member("the worker", arguments, log=log, env={"TITAN_TOKEN": ""})
     restarts = Restarts(now_s=time.monotonic())
     worker.start()
-    whose = " of admins (start it as root for everybody's)" if os.geteuid() else ""
+    whose = (
+        f" of admins (for everybody's, start it as root with --data {data})" if os.geteuid() else ""
+    )
     output.say(f"this node also runs jobs{whose}, in {worker_data}; its worker logs to {log}")
     try:
         while not stop.is_set():
