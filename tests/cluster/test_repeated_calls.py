@@ -165,9 +165,9 @@ def effect(name):
         file.write(name + " ")
     return name
 
-@task
+@task(resources={"slots": 0})
 def quote(name, ledger):
-    "The slow one ends once the task has made its choice."
+    "The slow one ends once the task has made its choice. With a slot, it could keep the fast one out."
     while name == "slow" and not ledger.exists():
         time.sleep(0.05)
     return name
@@ -650,8 +650,7 @@ async def test_a_replay_observes_what_the_earlier_attempt_did_or_fails(start):
 async def test_so_it_does_with_detached_calls_and_with_a_standard_wait_for_all(start):
     races = "timeout", "done", "first", "as_completed"
     ways = *(f"{race} step kill detached" for race in races), "standard-all step kill"
-    for way in ways:  # The slow calls of several runs would take all slots.
-        assert await start("races", way) == [["fast", "fast ", 2]], way
+    assert await start("races", *ways) == [["fast", "fast ", 2]] * len(ways)
 
 
 async def test_an_order_that_is_not_recorded_is_refused_in_the_first_attempt(start, tmp_path):
