@@ -91,17 +91,27 @@ class TitanClient(sdk.TitanClient):
         """That of a service is COMPLETED once it answers."""
         return "COMPLETED" if job.health == "healthy" else job.state
 
+    def _job_named(self, job_id: object, run: str | None) -> str:
+        """`DAG-x` is the job of that name if there is one, and otherwise `x`, as v1 printed it."""
+        name = str(job_id)
+        if name != strip_v1_prefix(name):
+            try:
+                self.jobs.get(name, run=run)
+            except NotFound:
+                return strip_v1_prefix(name)
+        return name
+
     def get_job_status(self, job_id: object, run: str | None = None) -> str:
         """Returns a job's state, or "NULL" if it does not exist. A ready service is COMPLETED."""
         try:
-            return self._state(self.jobs.get(str(job_id), run=run))
+            return self._state(self.jobs.get(self._job_named(job_id, run), run=run))
         except NotFound:
             return "NULL"
 
     def fetch_logs(self, job_id: object, run: str | None = None, **more: Any) -> str:
         """Returns a job's log, or "" if there is none."""
         try:
-            return self.jobs.logs(str(job_id), run=run, **more)
+            return self.jobs.logs(self._job_named(job_id, run), run=run, **more)
         except NotFound:
             return ""
 

@@ -8,10 +8,10 @@ from unittest.mock import AsyncMock
 
 import pytest
 
+from titan.api.operations.names import Target
 from titan.cli.monitor import why
 from titan.cli.submit import run
 from titan.errors import NotFound
-from titan.sdk.names import Target
 
 
 def test_why_explains_the_pipelines_run_although_another_has_a_job_of_that_name(monkeypatch):

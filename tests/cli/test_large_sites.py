@@ -10,18 +10,17 @@ from unittest import mock
 import pytest
 
 from titan.api.attention import AttentionKind
+from titan.api.operations.lists import containing, matching
 from titan.cli import ask
 from titan.cli.monitor.jobs import _overview, _read_overview
 from titan.cli.saved.sync import _upload
 from titan.errors import TimedOut
-from titan.sdk.listing import selected
 from titan.wire.messages import ClusterInfo, MasterInfo
 
 
-@pytest.mark.parametrize("noun", ["pipelines", "schedules", "triggers"])
-def test_a_search_ignores_case_and_precedes_the_limit(noun: str) -> None:
+def test_a_search_ignores_case_and_precedes_the_limit() -> None:
     rows = [SimpleNamespace(name=name) for name in ("etl", "eu-Sales", "sales")]
-    assert selected(f"{noun} list", rows, search="SALES", limit=1) == [rows[1]]
+    assert matching(rows, containing("SALES"), limit=1) == [rows[1]]
 
 
 def hint_after_timeout(client: mock.AsyncMock) -> str:

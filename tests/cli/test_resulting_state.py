@@ -13,6 +13,7 @@ from tests.cli.test_names import OTHER, RUN, cluster  # noqa: F401  a fixture
 from tests.cli.test_targets import titan  # noqa: F401  a fixture
 from tests.fsm.driver import job
 from titan.api.cluster import SetRetention
+from titan.api.operations.lists import in_state, matching
 from titan.api.retention import SetPipelineRetention
 from titan.api.runs import ListRuns, RunView, SubmitRun
 from titan.api.security import UserView
@@ -20,7 +21,7 @@ from titan.api.workers import SetWorkerMode
 from titan.cli.monitor.outputs import _for_json
 from titan.cli.security.audit import in_plain_units
 from titan.errors import NotFound, UserError
-from titan.sdk import TitanClient, listing
+from titan.sdk import TitanClient
 from titan.sdk.nouns.tokens import _beyond, _limits
 
 # ruff: noqa: F811  the fixtures
@@ -350,7 +351,7 @@ def test_setting_a_pipeline_says_whether_it_changed(cluster, titan):
 def test_a_state_can_be_given_as_a_table_shows_it():
     rows = [SimpleNamespace(state="in_use"), SimpleNamespace(state="available")]
     for word in ("in use", "in-use", "IN_USE"):
-        assert listing.selected("volumes list", rows, state=word) == rows[:1]
+        assert matching(rows, in_state(word, ("available", "in_use"))) == rows[:1]
 
 
 def test_bytes_inside_an_output_are_marked():

@@ -11,13 +11,13 @@ import pytest
 from click.shell_completion import BashComplete
 
 from tests.sdk.fake_cluster import FakeCluster
+from titan.api.operations.names import Target
 from titan.cli import main as cli_main
 from titan.cli.local import quiet_ports
 from titan.cli.targets import read_target
 from titan.errors import UserError
 from titan.ids import AttemptId, JobId, RunId
 from titan.sdk import TitanClient, TitanJob
-from titan.sdk.names import Target
 from titan.spec.model import JobSpec
 
 RUN = "r-" + "0" * 20

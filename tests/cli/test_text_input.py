@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from unittest.mock import AsyncMock, Mock
 
+import msgspec
 import pytest
 
 from titan.cli import ask
@@ -62,15 +63,17 @@ def test_a_single_value(saved, monkeypatch, command, text, expected):
     monkeypatch.setattr("titan.sdk.access.user_command", client.user_command)
     for method in (
         client.user_command,
-        client.secrets._put,
+        client._session.commit,
         client.cluster.sso.set,
-        client.triggers.test,
+        client._session.read,
     ):
         method.side_effect = UserError("received")
     monkeypatch.setattr(ask, "run", lambda work: asyncio.run(work(client)))
     cli_main.run([*command.split(), str(saved(text))])
     call = client.mock_calls[-1]
-    assert expected in (*call.args, *call.kwargs.values())
+    given = (*call.args, *call.kwargs.values())
+    fields = (msgspec.structs.astuple(one) for one in given if isinstance(one, msgspec.Struct))
+    assert expected in sum(fields, given)
 
 
 def test_utf_16_of_the_other_byte_order(tmp_path):

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from fractions import Fraction
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -27,7 +29,11 @@ def test_a_schedule_in_an_unknown_time_zone(monkeypatch, capsys):
         machine.do(
             SetSchedule(name=name, pipeline="p", spec=ScheduleSpec(cron="@daily", timezone=zone))
         )
-    monkeypatch.setattr(ask, "run", lambda *_: (read(machine.state, ListSchedules()), {}, set()))
+    client = AsyncMock()
+    client._session.select.return_value = read(machine.state, ListSchedules())
+    monkeypatch.setattr(ask, "run", lambda work: asyncio.run(work(client)))
+    monkeypatch.setattr("titan.cli.saved.schedules.orphans", AsyncMock(return_value={}))
+    monkeypatch.setattr("titan.cli.saved.schedules._held", AsyncMock(return_value=set()))
     assert cli_main.run(["schedules", "list"]) == 0
     _, far, near = capsys.readouterr().out.splitlines()
     assert "unknown time zone" in far

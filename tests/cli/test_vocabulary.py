@@ -10,6 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from tests.fsm.driver import MachineDriver
+from titan.api.operations.lists import in_state, matching, one_named, within
 from titan.api.teams import SetTeam
 from titan.cli import main
 from titan.cli.checkup import doctor
@@ -17,7 +18,6 @@ from titan.cli.checkup.findings import Finding
 from titan.cli.monitor.graph import shown_edit
 from titan.errors import Conflict, InvalidSpec, NotFound, UserError
 from titan.sdk import TitanClient, TitanJob
-from titan.sdk.listing import one_named, selected
 from titan.sdk.nouns.schedules import read_schedule
 
 
@@ -51,20 +51,23 @@ def test_an_interval_that_cron_cannot_keep_is_refused(every):
 
 def test_the_limit_of_a_list_counts_the_rows_that_pass_its_filters():
     rows = [
-        SimpleNamespace(created_ms=at * 1000, state=state)
+        SimpleNamespace(created_ms=at * 10**12, state=state)
         for at, state in enumerate(["FAILED", "FAILED", "RUNNING", "FAILED", "FAILED", "FAILED"])
     ]
-    assert selected("agents list", rows, since=2, state="Failed", limit=2) == rows[3:5]
-    assert selected("agents list", rows, until=3) == rows[1:3]  # 0 is no time
+    assert (
+        matching(rows, within("created_ms", 2e9, None), in_state("Failed", ["failed"]), limit=2)
+        == rows[3:5]
+    )
+    assert matching(rows, within("created_ms", None, 3e9)) == rows[1:3]  # 0 is no time
     with pytest.raises(UserError):
-        selected("agents list", rows, state="broken")
+        in_state("broken", ["failed"])
 
 
 def test_a_name_that_two_tokens_have_selects_neither():
     tokens = [SimpleNamespace(id=one, about="ci") for one in "ab"]
-    assert one_named("tokens list", tokens, "b") is tokens[1]
+    assert one_named("token", tokens, "b", ("id", "about")) is tokens[1]
     with pytest.raises(UserError):
-        one_named("tokens list", tokens, "ci")
+        one_named("token", tokens, "ci", ("id", "about"))
 
 
 @pytest.mark.parametrize(("version", "created"), [(7, []), (8, ["research"])])

@@ -16,9 +16,9 @@ from tests.cluster.test_gates import until_waiting
 from tests.cluster.test_secrets import VALUE, finished
 from tests.live_folders import contents
 from tests.sizes import LONG
+from titan.api.nouns.gates import Decided
 from titan.errors import Conflict, NotFound
 from titan.sdk import AsyncClient, TitanJob
-from titan.sdk.gates import Decided
 from titan.sdk.transport.key_watch import KeyChange
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(180)]

@@ -179,7 +179,13 @@ ROUTES = {
     "POST /triggers/{name}/test": [{"{name}": f"{name}.push"} for name in "xy"],
     "POST /users/{name}/hand-over": [{"pause": True}],
     "PUT /users/{name}": [{"may": ["submit:x"]}, {"may": []}],
-    "PUT /budgets/{id}": [{"on_limit": "queue", "jobs": 7}],
+    "PUT /budgets/{id}": [
+        {"{id}": f"agent:{name}", "on_limit": "queue", "jobs": 7} for name in "xy"
+    ],
+    **{
+        f"POST /runs/{{run}}/gates/{{gate}}/{verb}": [{"{gate}": "ask"}, {"{gate}": "ask2"}]
+        for verb in ("approve", "reject")
+    },
     "PUT /cluster/recovery-key": [{"public_key": digit * 64} for digit in "12"],
     "PUT /pipelines/{name}/triggers": [{"triggers": {name: {"key": "*"}}} for name in "xy"],
     "POST /schedules/{name}/backfill": [

@@ -3,6 +3,7 @@
 import contextlib
 import copy
 import io
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import NamedTuple
@@ -14,6 +15,7 @@ import msgspec
 from tests.fsm.driver import MachineDriver
 from titan.api import commands, queries
 from titan.api.files import LinkBlobs
+from titan.api.plans import PlanChange
 from titan.api.usage import GetUsage, UsageReport, UsageRow
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.machine import Machine
@@ -21,6 +23,8 @@ from titan.fsm.queries.views import read
 from titan.master.history.store import SegmentStore
 from titan.master.http.api import Api
 from titan.master.http.log_search import Finder
+from titan.master.requests.plans import plan_change
+from titan.security.permissions import EVERYBODY
 from titan.wire import messages as wire
 
 _MASTER = wire.MasterInfo(
@@ -115,6 +119,10 @@ class Recorder:
         )
         return Outcome(sent, queried, {"": (shown, stdout.buffer.getvalue().decode())}, error)
 
+    def forget_queries(self):
+        """A query that repeats after this is not taken for polling."""
+        self._queried = []
+
     def read(self, query, namespace=""):
         if self._queried.count((query, namespace)) > 2:  # it polls
             raise Enough
@@ -125,7 +133,9 @@ class Recorder:
 
     async def call(self, message, **_):
         if isinstance(message, wire.Read):
-            found = self.read(queries.decode_query(message.query), message.namespace)
+            query = queries.decode_query(message.query)
+            is_plan = isinstance(query, PlanChange)
+            found = await self._plan(query) if is_plan else self.read(query, message.namespace)
             return wire.ReadDone(index=1, value=msgspec.msgpack.encode(found))
         if isinstance(message, wire.Write):
             command = commands.decode_client_command(message.command)
@@ -141,6 +151,19 @@ class Recorder:
         if type(message) not in _ANSWERS:
             raise Enough
         return _ANSWERS[type(message)]
+
+    async def _plan(self, query):
+        async def answer(asked):
+            return read(self.state, asked)
+
+        reading = SimpleNamespace(
+            state=self.state,
+            whole=self.state,
+            answer=answer,
+            include=AsyncMock(),
+            read=partial(read, self.state),
+        )
+        return await plan_change(reading, query, owned=answer, by=EVERYBODY)
 
     def _note(self, message):
         """A request that only looks counts as a query."""

@@ -8,26 +8,22 @@ never reaches the cluster, add it to `unchecked.txt` with the reason.
 
 import asyncio
 import functools
-import inspect
 import re
 import shlex
 from pathlib import Path
 from types import SimpleNamespace
-from unittest import mock
 
 import click
 import msgspec
 import pytest
 from msgspec import inspect as types
 
-from tests.front_ends.examples import COMMANDS, LISTED, ROUTES, RUNS
+from tests.front_ends.examples import COMMANDS, ROUTES, RUNS
 from titan.cli import ask
 from titan.cli.main import cli
+from titan.master.http import operations
 from titan.master.http.endpoint import Call
 from titan.master.http.routes import ENDPOINTS
-from titan.sdk import AsyncClient, listing
-from titan.sdk.nouns import all_nouns
-from titan.sdk.nouns.volumes import Volumes
 
 TEXTS = ("x", "y", *RUNS, "7m", "k=7", "7GB", "@daily", "@weekly", "Asia/Tokyo", "2020-01-02", "2020-01-03",
          "7", "https://x.invalid", "FAILED", "cpus=7", "X=7", "/x", "local", "viewer", "x:7", "y:7", "X",
@@ -54,17 +50,9 @@ def listed():
 
 
 SHOWN, QUERIED, CONDITIONAL, LOCAL = listed()
-VOLUME = SimpleNamespace(
-    name="x",
-    state="",
-    worker_name="",
-    run="",
-    snapshots=[],
-    snapshot_error="",
-    schedule=None,
-    folders=[],
-    problem="",
-)
+# `test_lists.py` and `test_plans.py` check these, which mean the same everywhere.
+FILTERS = ("limit", "since", "until", "since_ms", "until_ms", "state", "pipeline", "search", "tags")
+PLAN_OPTIONS = ("dry_run", "if_plan")
 CROSS_CHECKED = 3  # the first examples; later ones only serve the arguments that they name
 pytestmark = pytest.mark.filterwarnings("ignore::ResourceWarning")  # see `_no_open_files`
 
@@ -159,18 +147,21 @@ def client_commands(command=cli, path=""):
         yield path, command
 
 
-def is_filter(option):
-    """Whether the client applies it to the rows of a list."""
-    return option.name.startswith("only_") and not option.expose_value
+def is_plan_option(option):
+    return option.name in PLAN_OPTIONS and not option.expose_value
 
 
 def params_of(command):
-    """By flag, or by name in capitals. `--masters` and filters have own tests; `--json` is a format."""
+    """By flag, or by name in capitals. `--masters` has its own test, and `--json` is a format."""
     found = {}
+    is_list = command.name in ("list", "history", "messages", "snapshots")
+    passed_over = (
+        FILTERS if is_list else PLAN_OPTIONS * any(is_plan_option(one) for one in command.params)
+    )
     for one in command.params:
         if isinstance(one, click.Argument):
             found[one.name.upper()] = one
-        elif not one.hidden and one.name not in ("masters", "json") and not is_filter(one):
+        elif not one.hidden and one.name not in ("masters", "json", "if_plan", *passed_over):
             found[max(one.opts, key=len)] = one
             found |= dict.fromkeys(one.secondary_opts, one)
     return found
@@ -202,7 +193,9 @@ def read_example(line, params):
             count = 0 if params[name].is_flag else params[name].nargs
         else:
             name = positional.pop(0)
-            count = 1
+            count = (
+                2 if (params[name].metavar or "").startswith("[RUN] ") and words[0] in RUNS else 1
+            )
         given[name], words = tuple(words[:count]), words[count:]
     return given
 
@@ -231,27 +224,6 @@ def test_every_argument_of_a_command_reaches_the_cluster(recorder):
     for path, command in client_commands():
         found += dropped_by(path, command, recorder)
     assert not found, "\n".join(found)
-
-
-def test_every_filter_of_a_list_reaches_its_rows(recorder, monkeypatch):
-    applied = {}
-
-    def selected(path, rows, **filters):
-        applied[path] = {name for name, value in filters.items() if value}
-        return list(rows)
-
-    for module in (listing, *(inspect.getmodule(kind) for kind in all_nouns().values())):
-        monkeypatch.setattr(module, "selected", selected, raising=False)
-    monkeypatch.setattr(AsyncClient, "get_fleet", mock.AsyncMock(return_value=None))
-    monkeypatch.setattr(Volumes, "list", mock.AsyncMock(return_value=[VOLUME]))
-    for path, rows in listing.LISTS.items():
-        command = cli.at(path)
-        words = [LISTED[path]] if path in LISTED else []
-        for name in rows.filters():
-            words += [f"--{name.removesuffix('s')}", "7" if name == "limit" else "7m"]
-        work = functools.partial(command.main, words, "titan", standalone_mode=False)
-        assert recorder.outcome_of(work).error == "", path
-        assert applied[path] == set(rows.filters()), path
 
 
 def test_a_groups_masters_hold_for_its_subcommand(recorder, monkeypatch):
@@ -298,9 +270,14 @@ def parameters_of(endpoint):
     in_path = re.findall(r"\{(\w+)", endpoint.path)
     values = {f"{{{name}}}": RUNS if name == "run" else ("x", "y", "7", "1") for name in in_path}
     required = list(values)
+    is_derived = endpoint.serve.__module__ == operations.__name__
     for mark, kind in (("?", endpoint.query), ("", endpoint.body)):
+        passed_over = FILTERS if is_derived and not endpoint.changes else ()
+        passed_over += (
+            PLAN_OPTIONS if kind and issubclass(kind, operations.Planned) else ("if_plan",)
+        )
         for field in getattr(types.type_info(kind), "fields", ()):
-            if field.name != "consistent":  # the server acts on it
+            if field.name not in ("consistent", *passed_over):  # The server acts on the first.
                 values[name := mark + field.encode_name] = values_of(field.type)
                 required += [name] * field.required
     return values, {name: values[name][0] for name in required}

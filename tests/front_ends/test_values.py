@@ -14,7 +14,6 @@ from tests.sdk.test_nouns import NOUNS
 from titan.cli.main import cli
 from titan.sdk import AsyncClient, TitanJob, task
 from titan.sdk.graph.task import TaskOptions
-from titan.sdk.listing import LISTS
 
 pytestmark = pytest.mark.filterwarnings("ignore::ResourceWarning")
 
@@ -98,11 +97,11 @@ FILTERS = [
     (f"jobs list {RUNS[0]} --item x --state", "running"),
     ("audit --kind", "run"),
     ("audit --action", "run.submit"),
-    *(
-        (f"{path} --state", rows.states[0])
-        for path, rows in LISTS.items()
-        if rows.states and path != "workers list"  # the recorder has no fleet
-    ),
+    ("schedules list --state", "active"),
+    ("triggers list --state", "active"),
+    ("tables list --state", "fresh"),
+    ("agents list --state", "pending"),
+    ("volumes list --state", "available"),
 ]
 
 

@@ -23,6 +23,7 @@ from titan.api.effects import CommitEffects
 from titan.api.files import PublishArtifact, PublishBlob
 from titan.api.namespaces import ListNamespaces, RemoveNamespace
 from titan.api.pauses import PauseStarts
+from titan.api.plans import PlanChange
 from titan.api.rules import CLUSTER
 from titan.api.rules import RUN as RUN_SCOPE
 from titan.api.runs import StageJobs, SubmitRun
@@ -97,7 +98,9 @@ def samples(kind: Any, *, prefix: str = "", run: str = f"r-{WORD}") -> list[Any]
 def answers(state: State, namespace: str, **how: str) -> dict[str, str]:
     found, seen = {}, seen_from(state, namespace)
     for kind in queries.KINDS:
-        for query in samples(kind, **how) if kind not in (ListNamespaces, GetUsage) else ():
+        for query in (
+            samples(kind, **how) if kind not in (ListNamespaces, GetUsage, PlanChange) else ()
+        ):
             try:
                 found[repr(query)] = msgspec.json.encode(read(seen, query)).decode()
             except TitanError as error:

@@ -78,7 +78,7 @@ def test_a_bare_job_id_finds_the_newest_run_that_has_it(machine: MachineDriver) 
     newest = machine.submit([job("a")])
     machine.submit([job("b")])
     assert read(machine.state, GetJob(job="a")).run == newest
-    assert read(machine.state, GetJob(job="DAG-a")).run == newest
+    assert read(machine.state, GetJob(job="a")).run == newest
     with pytest.raises(NotFound):
         read(machine.state, GetJob(job="zzz"))
 

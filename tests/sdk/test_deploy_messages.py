@@ -36,7 +36,7 @@ class Shop(Services):
     """A cluster on which the file named `shop` has started `redis`."""
 
     def __init__(self, *, is_deployed: bool = True) -> None:
-        super().__init__(None, Silent())
+        super().__init__(Silent())
         self.is_deployed = is_deployed
 
     async def status(self, name: str) -> ServiceStatus:

@@ -16,7 +16,7 @@ class Attempts(Logs):
     def __init__(self, *logs):
         self.logs = logs
         job = AsyncMock(return_value=SimpleNamespace(live=1))
-        self.jobs = Jobs(None, SimpleNamespace(logs=self, job=job, run_named=AsyncMock()))
+        self.jobs = Jobs(SimpleNamespace(logs=self, job=job, run_named=AsyncMock(), commit=None))
 
     async def _next_attempt(self, job, told):
         return SimpleNamespace(live=told + 1) if told < len(self.logs) else None

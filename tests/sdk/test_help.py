@@ -8,11 +8,11 @@ import textwrap
 import pytest
 
 from titan import sdk
+from titan.api.nouns.budgets import Budgets
+from titan.api.nouns.pools import Pools
 from titan.integrations.futures import TitanExecutor
 from titan.sdk.graph.task import TaskOptions
-from titan.sdk.nouns.budgets import Budgets
 from titan.sdk.nouns.pipelines import Pipelines
-from titan.sdk.nouns.pools import Pools
 from titan.sdk.nouns.runs import Runs
 from titan.sdk.open_runs.run import OpenRun
 from titan.sdk.task.step_function import KeyedStep

@@ -2,8 +2,8 @@
 
 import pytest
 
+from titan.api.operations.arguments import values
 from titan.errors import InvalidSpec
-from titan.sdk.caller import values
 
 
 @pytest.mark.parametrize(

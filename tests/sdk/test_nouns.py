@@ -33,7 +33,8 @@ PYTHON_ONLY = {
     "pipelines.set:parameters", "pipelines.set:description", "tokens.create:user",
     "runs.wait:timeout", "jobs.wait:timeout", "jobs.wait:run",
     "store.list:after", "channels.test:timeout", "volumes.snapshot:timeout",
-    "artifacts.list:prefix", "runs.repair:before_change", "runs.repair:on_progress",
+    "artifacts.list:prefix", "gates.approve:seen_opened", "channels.messages:number",
+    "runs.repair:before_change", "runs.repair:on_progress",
 }  # fmt: skip
 # Options without an argument: they concern the terminal, or another method has them.
 TERMINAL_ONLY = {
@@ -41,7 +42,7 @@ TERMINAL_ONLY = {
     "": {"--masters", "--namespace", "--json", "--yes", "--follow", "--detach", "--from-file",
          "--option-file", "--password-file", "--ca-file", "--tty", "--pem", "--fingerprint"},
     "jobs.logs": {"--previous"}, "jobs.output": {"--stream"},
-    "jobs.rerun": {"--from", "--latest", "--out"}, "runs.rerun": {"--out"},
+    "jobs.rerun": {"--from", "--out"}, "runs.rerun": {"--out"},
     "runs.repair": {"--wait"},
     "runs.graph": {"--undo", "--diff", "--history"},
     "dlq.replay": {"--all", "--pipeline", "--since", "--until", "--text", "--error", "--dry-run"},
@@ -65,6 +66,11 @@ def methods():
     with TitanClient("127.0.0.1:1") as client:
         paths = [f"{noun}.{verb}" for noun in NOUNS for verb in NOUNS[noun]]
         return {path: inspect.signature(attrgetter(path)(client)).parameters for path in paths}
+
+
+def has_plan(path):
+    with TitanClient("127.0.0.1:1") as client:
+        return hasattr(attrgetter(path)(client), "plan")
 
 
 def commands():
@@ -115,7 +121,10 @@ def test_every_option_is_an_argument_of_its_method():
         parameters = signatures.get(path)
         if parameters is None or any(one.kind is one.VAR_KEYWORD for one in parameters.values()):
             continue
-        for flag in flags_of(command).keys() - TERMINAL_ONLY.get(path, set()) - TERMINAL_ONLY[""]:
+        of_plan = {"--dry-run", "--if-plan"} if has_plan(path) else set()
+        for flag in (
+            flags_of(command).keys() - TERMINAL_ONLY.get(path, set()) - TERMINAL_ONLY[""] - of_plan
+        ):
             name = "parameters" if flag == "--param" else flag[2:].replace("-", "_")
             if parameters.keys().isdisjoint((name, f"{name}s", f"{name}_")):
                 missing.append(f"{path} {flag}")

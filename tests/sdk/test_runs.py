@@ -48,7 +48,7 @@ async def test_a_run_is_submitted_followed_and_ends(make_cluster: Make) -> None:
         assert (view.name, view.agent_run_id, view.jobs) == ("demo", "agents", {"PENDING": 2})
         waiting = asyncio.create_task(run.wait(timeout=10))
         cluster.finish(run.id, "a")
-        assert (await client.jobs.get("DAG-a")).state == "COMPLETED"
+        assert (await client.jobs.get("a")).state == "COMPLETED"
         assert (await client.jobs.get("b", run=run)).state == "PENDING"
         cluster.finish(run.id, "b")
         assert await waiting == "COMPLETED"
@@ -213,7 +213,7 @@ async def test_logs_are_whole_through_cuts(make_cluster: Make, seed: int) -> Non
         assert await run.logs("a") == ""
         cluster.finish(run.id, "a")
         cluster.logs[run.id, "a"] = text.encode()
-        assert await client.jobs.logs("DAG-a") == text
+        assert await client.jobs.logs("a") == text
         assert await run.logs() == {"a": text}
         assert "".join([piece async for piece in client.jobs.follow_logs(run, "a")]) == text
 
@@ -294,7 +294,7 @@ def test_inside_of_a_task_a_graph_takes_no_labels(
 async def test_a_job_may_be_called_as_titan_v1_printed_jobs(
     make_cluster: Make, tmp_path: Path
 ) -> None:
-    """`DAG-x` is the job of that name if there is one, else `x`."""
+    """As a parent, `DAG-x` is the job of that name if there is one, else `x`. Elsewhere it is only that."""
     cluster = await make_cluster()
     async with AsyncClient(cluster.addresses) as client:
         jobs = [
@@ -305,9 +305,10 @@ async def test_a_job_may_be_called_as_titan_v1_printed_jobs(
         run = await client.runs.submit("v1", jobs)
         assert [one.parents for one in await run.jobs()] == [(), ("DAG-x",), ("y",)]
         assert (await client.jobs.get("DAG-x")).state == "PENDING"
-        assert (await client.jobs.get("DAG-y")).state == "PENDING"
+        with pytest.raises(NotFound):
+            await client.jobs.get("DAG-y")
         over_http = SimpleNamespace(state=cluster.machine.state)
-        for name, meant in (("DAG-x", "DAG-x"), ("DAG-y", "y"), ("y", "y")):
+        for name, meant in (("DAG-x", "DAG-x"), ("y", "y")):
             assert Api.job_named(over_http, {"run": run.id, "job": name}) == (run.id, meant)
         cluster.logs[run.id, "DAG-x"] = b"hello"
         await client.jobs.set(run, "DAG-x", priority=7)

@@ -82,7 +82,7 @@ class ListJobs(Query, frozen=True, kw_only=True, tag="jobs"):
 
 
 class GetJob(Query, frozen=True, kw_only=True, tag="job"):
-    """One job → JobView. Without a run: of the newest run that has it. `DAG-` is accepted and ignored."""
+    """One job → JobView. Without a run: of the newest run that has it."""
 
     permission = Can.VIEW
     job: str

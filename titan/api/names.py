@@ -1,6 +1,6 @@
 """What a word may name: a run by an abbreviated id, the runs of a pipeline, or the runs that have a job.
 
-The resolver that chooses among them is `titan/sdk/names.py`.
+The resolver that chooses among them is `titan/api/operations/names.py`.
 """
 
 from __future__ import annotations

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from titan import limits
 from titan.api.mutations import UseCode
+from titan.api.plans import outdated, plan_id
 from titan.api.repairs import PlanRepair, Repair, RepairPlan, RepairRun, RepairView, carry_out
 from titan.api.rules import counted
 from titan.api.runs import ListRuns, RunView
@@ -56,8 +57,12 @@ class Repairer:
         *,
         in_batches: bool = True,
         on_progress: Callable[[RepairProgress], None] | None = None,
+        if_plan: str = "",
     ) -> RepairPlan:
-        """Select the runs, and plan those that are in no batch."""
+        """Select the runs, and plan those that are in no batch.
+
+        Raises `Conflict` if the plan is not `if_plan`.
+        """
         plan = await self._plan(self.repair, in_batches=in_batches)
         if plan.next_page_ms:
             plan = replace(plan, batches=await self._pages(plan.next_page_ms, on_progress))
@@ -72,6 +77,9 @@ class Repairer:
                 await self._check_filter("label", label, hint=plan.incomplete)
             for parameter in self.repair.parameters:
                 await self._check_filter("parameter", parameter, hint=plan.incomplete)
+        plan = replace(plan, plan=plan_id(affected_by(plan)))
+        if if_plan and if_plan != plan.plan:
+            raise outdated([count_words(plan)])
         return plan
 
     async def _check_filter(self, kind: str, text: str, *, hint: str) -> None:
@@ -200,6 +208,15 @@ def _joined(result: RepairView, part: RepairView) -> RepairView:
         one for one in part.dependents if one not in result.dependents
     ]
     return replace(result, **lists, unlisted=unlisted, dependents=dependents)
+
+
+def affected_by(view: RepairView) -> object:
+    """Return what identifies a plan. The jobs that a cancellation meets change while a person reads it."""
+    if view.action == "cancel":
+        runs: list[object] = [(run.run, run.selected) for run in view.runs]
+    else:
+        runs = [replace(run, latest_version=0) for run in view.runs]
+    return view.action, runs, [stop.schedule for stop in view.backfills], view.batches
 
 
 def count_words(view: RepairView) -> str:

@@ -231,7 +231,7 @@ class RepairView(msgspec.Struct, frozen=True, kw_only=True):
     `left_out` has the runs that match the filters, but do not stand for their date; `why` explains.
     `backfills` are stopped by a repair that cancels. `batches` has the selected runs that are not planned
     yet. After batches, each of the three lists is cut, and `unlisted` counts the rest under its name.
-    `dependents` run again afterwards.
+    `dependents` run again afterwards. `plan` identifies what it does, for `if_plan`.
     """
 
     action: Action
@@ -244,6 +244,7 @@ class RepairView(msgspec.Struct, frozen=True, kw_only=True):
     batches: list[list[RunId]] = []
     unlisted: dict[str, int] = {}
     dependents: list[Dependent] = []
+    plan: str = ""
 
     def count(self, name: Literal["runs", "refused", "left_out"]) -> int:
         """Return the length that a list would have if it were not cut."""

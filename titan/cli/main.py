@@ -65,7 +65,8 @@ SECTIONS: Final[dict[str, tuple[Entry, ...]]] = {
         Entry("cancel", "monitor.jobs", "Cancel a run, or a job and its descendants."),
         Entry("pause", "control.pauses", "Pause a run, a pipeline or all runs."),
         Entry("resume", "control.pauses", "Resume a run, a pipeline or all runs."),
-        Entry("repair", "control.repair", "Rerun, skip, mark as succeeded or cancel jobs in many runs."),
+        Entry("repair", "control.repair",
+              "Rerun, skip, mark as succeeded or cancel jobs in one run or many."),
         Entry("rerun", "control.rerun", "Rerun the failed jobs of a run."),
         Entry("retry", "monitor.jobs", "Retry a finished job."),
         Entry("skip", "control.change", "Skip a job."),
@@ -131,6 +132,13 @@ EVERYDAY: Final = frozenset((
     "status", "ui", "runs", "logs", "why", "cancel", "rerun", "approve",
     "pipelines", "schedules", "triggers", "services", "secrets", "artifacts",
     "up", "down", "node", "login", "cluster", "workers", "doctor",
+))  # fmt: skip
+
+# The commands that only send requests and print the answers. All their imports can be lazy.
+_ONLY_TITAN: Final = frozenset((
+    "status", "runs", "why", "cancel", "pause", "resume", "gates", "approve", "reject", "notes", "tasks",
+    "agents", "triggers", "tables", "objects", "volumes", "locks", "budgets", "channels", "workers",
+    "pools", "namespaces", "usage", "audit",
 ))  # fmt: skip
 
 
@@ -283,9 +291,17 @@ def main() -> NoReturn:
     # Most commands are little but imports, and what these make is no garbage: looking through it, while
     # it grows and again at the exit, takes a fifth of their time.
     gc.set_threshold(_YOUNG_OBJECTS_MAX)
+    if sys.version_info >= (3, 15) and _runs_only_titan(sys.argv[1:]):
+        sys.set_lazy_imports("all")
     code = _flushed(run())
     gc.freeze()
     sys.exit(code)
+
+
+def _runs_only_titan(words: list[str]) -> bool:
+    """Whether the command loads no code of users, whose imports must have their effects at once."""
+    noun = words[0] if words else ""
+    return noun in _ONLY_TITAN and not any(f"{noun} {word}" in aliases.COMMANDS for word in words)
 
 
 def _flushed(code: int) -> int:

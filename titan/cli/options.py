@@ -16,7 +16,7 @@ import functools
 import os
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 from click.core import ParameterSource
@@ -167,6 +167,13 @@ def client_options(*, namespace: bool = True, json: bool = False) -> Decorator:
         return masters_option(callback=_choose_masters, expose_value=False)(command)
 
     return add
+
+
+CODE: Final = {  # click's settings for the option `code` of a rerun
+    "type": click.Path(exists=True, path_type=Path),
+    "metavar": "PATH",
+    "help": "Upload this project folder or pipeline file as the new code.",
+}
 
 
 def reason_option() -> Decorator:

@@ -142,6 +142,12 @@ def wants_json() -> bool:
     return ctx is not None and JSON_KEY in ctx.meta
 
 
+def is_filtered() -> bool:
+    """Whether the running command was given a filter for its list."""
+    ctx = click.get_current_context(silent=True)
+    return ctx is not None and FILTERED_KEY in ctx.meta
+
+
 def print_json(value: Any) -> None:
     """One indented JSON document on stdout."""
     import msgspec
@@ -192,8 +198,7 @@ def print_table(columns: Sequence[str], rows: Iterable[Sequence[Text]], *, empty
     """
     body = list(rows)
     if not body:
-        ctx = click.get_current_context(silent=True)
-        empty = "nothing matches the filters" if ctx and FILTERED_KEY in ctx.meta else empty
+        empty = "nothing matches the filters" if is_filtered() else empty
         say(f"namespace {namespace()}: {empty}" if here() else empty, err=True)
         return
     width = shutil.get_terminal_size().columns if sys.stdout.isatty() else None

@@ -1,7 +1,7 @@
 """Which run or job is meant: one grammar for every command, suggestions, and completion in the shell.
 
 A job is `JOB` (of the newest run that has it), `RUN JOB`, `RUN/JOB`, or `JOB --run RUN`. What RUN may be
-is up to the resolver, `titan/sdk/names.py`.
+is up to the resolver, `titan/api/operations/names.py`.
 """
 
 from __future__ import annotations
@@ -18,11 +18,12 @@ import click
 from click.shell_completion import CompletionItem
 
 from titan.api.names import abbreviates
+from titan.api.operations.lists import like, meant
+from titan.api.operations.names import Pick, Target, is_settled, resolve, run_to_change
 from titan.cli import aliases, ask
 from titan.common.concurrently import together
 from titan.errors import NotFound, TitanError, UserError
 from titan.ids import is_run_id
-from titan.sdk.names import Pick, Target, is_settled, like, meant, resolve, run_to_change
 from titan.sdk.transport import omissions
 
 if TYPE_CHECKING:

@@ -37,7 +37,8 @@ def timestamp_of(given: Moment, name: str, *, zone: tzinfo | None = None) -> flo
 
 def timestamp_ms_of(given: Moment | None, name: str) -> int:
     """Convert a moment to Unix milliseconds, as filters take it. None and "" give 0."""
-    return 0 if given is None or given == "" else max(1, int(timestamp_of(given, name) * 1000))
+    check_moments(**{name: given})
+    return 0 if given is None or given == "" else max(1, round(timestamp_of(given, name) * 1000))
 
 
 def check_moments(**given: object) -> None:

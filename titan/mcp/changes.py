@@ -10,15 +10,20 @@ import secrets
 import tempfile
 import textwrap
 from collections import OrderedDict
+from collections.abc import Awaitable, Callable, Iterator
+from functools import partial
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from types import MethodType
+from typing import Any, Final, cast
 
 from titan.api.jobs import GetJobSpec, JobView
 from titan.api.mutations import Rerun
+from titan.api.nouns import all_operations
+from titan.api.nouns.reruns import RepairOptions, repairer_of, selected_repair
+from titan.api.nouns.run_changes import RunChanges
+from titan.api.operations.names import Pick
 from titan.api.repair_batches import Repairer, count_words
 from titan.api.repairs import (
-    Action,
-    Repair,
     RepairPlan,
     RepairView,
     loss_words,
@@ -28,53 +33,38 @@ from titan.api.repairs import (
 )
 from titan.api.runs import RunView
 from titan.api.steps import CountSteps, StepCounts
-from titan.common.moments import timestamp_ms_of
 from titan.errors import Conflict, InvalidSpec, NotFound
-from titan.ids import RunId
 from titan.mcp import answers
+from titan.mcp.derived import given, planning_tool, with_arguments_of
 from titan.mcp.service import Service, Tools, tool
 from titan.sdk import RunEdits
-from titan.sdk.names import Pick
-from titan.sdk.repairs import repairer_of
 from titan.spec.model import JobSpec
 
 _PLANS_MAX: Final = 100
 _NO_APPROVALS: Final = "approvals are disabled on this server, as are skips and dependency changes"
+_NOT_FOR_ASSISTANTS: Final = ("code", "dry_run", "if_plan", "before_change", "on_progress")
 _ENDED: Final = ("COMPLETED", "FAILED", "DEAD", "CANCELLED", "SKIPPED")
 _ACTIONS: Final = ("set", "skip", "cancel", "rerun", "reroute", "add_yaml", "cancel_run")
 
 
-class Plan(NamedTuple):
-    """What was shown, and waits to be applied."""
-
-    run: str
-    revision: int  # of the run, as it was looked at
-    edits: RunEdits
-    cancels: bool  # the whole run
-
-
-class PlannedRepair(NamedTuple):
-    """A repair that was shown."""
-
-    repairer: Repairer
-    plan: RepairPlan
+Apply = Callable[[], Awaitable[str]]  # carries out a plan that was shown, and says what it has done
 
 
 class Plans:
     """The plans that this server has shown last."""
 
     def __init__(self) -> None:
-        self._known: OrderedDict[str, Plan | PlannedRepair] = OrderedDict()
+        self._known: OrderedDict[str, Apply] = OrderedDict()
 
-    def keep(self, plan: Plan | PlannedRepair) -> str:
-        """The name by which it is applied."""
+    def keep(self, plan: Apply) -> str:
+        """Return the sentences that say how to apply it."""
         name = secrets.token_hex(4)
         self._known[name] = plan
         if len(self._known) > _PLANS_MAX:
             self._known.popitem(last=False)
-        return name
+        return f"No changes have been applied yet. To apply them: apply_change(plan={name!r})"
 
-    def take(self, name: str) -> Plan | PlannedRepair:
+    def take(self, name: str) -> Apply:
         """The plan, which can be applied once. Raises `NotFound`."""
         plan = self._known.pop(name, None)
         if plan is None:
@@ -93,6 +83,12 @@ class ChangeTools(Tools):
     def __init__(self, service: Service) -> None:
         super().__init__(service)
         self._plans = Plans()
+
+    def __iter__(self) -> Iterator[Callable[..., Any]]:
+        yield from super().__iter__()
+        for verb in all_operations():
+            if getattr(vars(verb)["operation"], "tool", ""):
+                yield MethodType(tool(planning_tool(verb, self._plans.keep)), self)
 
     @tool
     async def plan_change(self, run: str, changes: list[dict[str, Any]]) -> str:
@@ -119,81 +115,33 @@ class ChangeTools(Tools):
         query = CountSteps(run=view.id, edits=tuple(edits.edits), in_full=True)
         if losses := loss_words([await self.client._session.read(query, StepCounts)]):
             said.append(f"this means {losses}")
-        said.append("No changes have been applied yet.")
-        name = self._plans.keep(Plan(run, view.revision, edits, cancels))
-        return "\n".join(said) + f" To apply them: apply_change(plan={name!r})"
+        said.append(self._plans.keep(partial(self._apply_edits, view, None if cancels else edits)))
+        return "\n".join(said)
 
     @tool
-    async def plan_repair(
-        self,
-        *,
-        action: Action = "rerun",
-        runs: list[str] | None = None,
-        pipeline: str = "",
-        table: str = "",
-        task: str = "",
-        calls: str = "",
-        failure: str = "",
-        state: str = "",
-        dates: str = "",
-        since: str = "",
-        labels: list[str] | None = None,
-        jobs: list[str] | None = None,
-        items: list[str] | None = None,
-        latest: bool = False,
-        keep_completed: bool = False,
-        keep_steps: bool = False,
-        start_over: bool = False,
-        old_code: bool = False,
-        clean_up: bool = False,
-        reason: str = "",
-    ) -> str:
+    @with_arguments_of(RunChanges.repair, without=_NOT_FOR_ASSISTANTS)
+    async def plan_repair(self, **arguments: Any) -> str:
         """Preview a repair of one run or many. Show it to your user, then call apply_change.
 
-        Name runs, or select the failed ones (to cancel: the active ones) by pipeline, dates
-        (FIRST..LAST), since (such as 2d) and labels (KEY=VALUE). The action applies to their failed
-        jobs, or to jobs and items; succeed marks them as succeeded. latest reruns with the saved
-        pipeline's latest version, and also reruns completed jobs whose code has changed unless you
-        set keep_completed. That also keeps the completed calls of a failed task. A run with steps,
-        checkpoints or unread signals keeps those and its completed jobs, and suspended tasks take the
-        latest version. old_code takes them back. keep_steps keeps progress even under other arguments;
-        start_over discards it, so that the effects of steps repeat.
-        With clean_up, cancelled suspended tasks run their compensations.
-
-        task selects detached calls, which calls (such as waiting) and failure (a group's ID) narrow.
-        table with dates makes a table again.
+        Name runs, or select the failed ones (to cancel: the active ones) with filters. The action applies
+        to their failed jobs, or to jobs and items. A run with steps, checkpoints or unread signals keeps
+        those and its completed jobs, and with latest its suspended tasks take the new version.
         """
-        if runs == []:  # A list that came out empty must not widen the selection.
-            return "no matching runs; nothing to repair"
-        if action in ("skip", "succeed") and not self.service.limits.may_approve:
-            raise InvalidSpec(_NO_APPROVALS, hint="ask your user to make this change")
-        repair = Repair(
-            action=action,
-            runs=tuple(
-                [RunId(await self.client._session.run_named(one, Pick.ONLY)) for one in runs or ()]
-            ),
-            pipeline=pipeline,
-            table=table,
-            task=task,
-            calls=calls,
-            failure=failure,
-            state=state,
-            dates=dates,
-            since_ms=timestamp_ms_of(since, "since"),
-            labels=tuple(labels or ()),
-            jobs=tuple(jobs or ()),
-            items=tuple(items or ()),
-            latest=latest,
-            keep_completed=keep_completed,
-            keep_steps=keep_steps,
-            start_over=start_over,
-            old_code=old_code,
-            clean_up=clean_up,
+        runs, reason = arguments.pop("runs", None), arguments.pop("reason", "")
+        options = cast(
+            "RepairOptions",
+            {name: value for name, value in given(arguments).items() if value != ""},
         )
+        if (repair := await selected_repair(self.client._session, runs, options)) is None:
+            return "no matching runs; nothing to repair"
+        if repair.action in ("skip", "succeed") and not self.service.limits.may_approve:
+            raise InvalidSpec(_NO_APPROVALS, hint="ask your user to make this change")
         repairer = await repairer_of(
             self.client._session, repair, reason=reason or "by an assistant"
         )
-        view = await repairer.plan(in_batches=not latest)  # A new version may start new runs.
+        view = await repairer.plan(
+            in_batches=not repair.latest
+        )  # A new version may start new runs.
         if self.service.limits.budget is not None and any(one.new_run for one in view.runs):
             raise InvalidSpec(
                 "this repair starts new runs, which would be outside of this server's budget",
@@ -201,28 +149,22 @@ class ChangeTools(Tools):
             )
         if not (view.runs or view.batches) and all(one.refused for one in view.backfills):
             return _repair_lines(view) or "no matching runs; nothing to repair"
-        name = self._plans.keep(PlannedRepair(repairer, view))
-        return (
-            f"{_repair_lines(view)}\nNo changes have been applied yet."
-            f" To apply them: apply_change(plan={name!r})"
-        )
+        return f"{_repair_lines(view)}\n{self._plans.keep(partial(_apply_repair, repairer, view))}"
 
     @tool
     async def apply_change(self, plan: str) -> str:
-        """Apply a plan from plan_change or plan_repair. Refuses a run that has changed since."""
-        found = self._plans.take(plan)
-        if isinstance(found, PlannedRepair):
-            done = await found.repairer.finish(found.plan)
-            if found.plan.batches:
-                return answers.shortened([count_words(done), *_refusals(done)], more="")
-            return _repair_lines(done)
-        run, revision, edits, cancels = found
+        """Apply the plan that another tool has shown. Refuses what has changed since."""
+        return await self._plans.take(plan)()
+
+    async def _apply_edits(self, shown: RunView, edits: RunEdits | None) -> str:
+        """Without `edits`, it cancels the run."""
+        run, revision = shown.id, shown.revision
         if (now := (await self.client.runs.get(run)).revision) != revision:
             raise Conflict(
                 f"run {run} is now at revision {now}; the plan is for {revision}",
                 hint="call plan_change again",
             )
-        if cancels:
+        if edits is None:
             await self.client.runs.cancel(run)
             return f"run {run} is cancelled"
         now = await self.client.runs.mutate(
@@ -266,6 +208,13 @@ class ChangeTools(Tools):
         edits.edits.insert(0, added)
         names = ", ".join(answers.as_json(job.id) for job in added.jobs)
         return f"- new jobs: {names}\n{textwrap.indent(text.strip(), '    ')}"
+
+
+async def _apply_repair(repairer: Repairer, plan: RepairPlan) -> str:
+    done = await repairer.finish(plan)
+    if plan.batches:
+        return answers.shortened([count_words(done), *_refusals(done)], more="")
+    return _repair_lines(done)
 
 
 def _refusals(view: RepairView) -> list[str]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING, Literal
 
+from titan.api.operations.names import Pick, service_run
 from titan.api.printed import as_printed
 from titan.api.tables import ranges_in
 from titan.api.tasks import PHASES
@@ -17,7 +18,6 @@ from titan.calls.values import MARK, PICKLED
 from titan.errors import InvalidSpec
 from titan.mcp import answers
 from titan.mcp.service import Tools, tool
-from titan.sdk.names import Pick, service_run
 
 if TYPE_CHECKING:
     from titan.api.attention import AttentionItem

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from mcp.server.mcpserver.exceptions import ResourceError, ResourceNotFoundError
 
+from titan.api.operations.names import resolve_run
 from titan.errors import NotFound, TitanError
 from titan.ids import Digest
 from titan.mcp import answers
 from titan.mcp.service import Service, in_words
-from titan.sdk.names import resolve_run
 
 if TYPE_CHECKING:
     from mcp.server import MCPServer

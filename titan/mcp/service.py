@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, ParamSpec
 
 from mcp.server.mcpserver.exceptions import ToolError
 
+from titan.api.operations.names import Pick, resolve_run
 from titan.errors import TitanError
-from titan.sdk.names import Pick, Target, resolve_gate, resolve_run
 from titan.sdk.transport import omissions
 
 if TYPE_CHECKING:
@@ -43,8 +43,7 @@ class Service:
 
     async def gate_as_seen(self, name: str, run: str) -> GateView:
         """The gate as it was last listed. Raises `Conflict` if it is pending in several runs."""
-        target = await resolve_gate(self.client._session, Target(run, name))
-        gate = await self.client.gates.get(name, run=target.run or None)
+        gate = await self.client.gates._gate_to_decide(name, run or None)
         return self.gates_seen.get((gate.run, gate.id), gate)
 
     async def started(

@@ -11,13 +11,14 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final
 
+from titan.api.operations.names import Pick, Target, resolve, runs_with_job
 from titan.errors import InvalidSpec, NotFound
+from titan.ids import strip_v1_prefix
 from titan.mcp import answers
 from titan.mcp.service import Tools, tool
 from titan.sdk import TitanJob
 from titan.sdk.jobs.shared_folder import python_script
 from titan.sdk.logs import lines_of
-from titan.sdk.names import Pick, Target, resolve
 from titan.sdk.transport.discovery import first_masters
 from titan.spec.foreign_words import STORED_JOB_KEYS
 
@@ -57,6 +58,13 @@ class ReadTools(Tools):
             }
         )
 
+    async def _target(self, job_id: str, *, may_be_run: bool) -> Target:
+        """v1's tools printed the job `x` as `DAG-x`."""
+        session, name = self.client._session, strip_v1_prefix(job_id)
+        if name != job_id and await runs_with_job(session, job_id):
+            name = job_id
+        return await resolve(session, Target.parse(name), may_be_run=may_be_run)
+
     @tool
     async def get_job_status(self, job_id: str) -> str:
         """Return the state of a run by ID, or of a job in the latest run that has it.
@@ -65,7 +73,7 @@ class ReadTools(Tools):
         if not found.
         """
         try:
-            run, job = await resolve(self.client._session, Target.parse(job_id), may_be_run=True)
+            run, job = await self._target(job_id, may_be_run=True)
             found = self.client.jobs.get(job, run=run or None) if job else self.client.runs.get(run)
             status = (await found).state
         except NotFound:
@@ -75,7 +83,7 @@ class ReadTools(Tools):
     @tool
     async def get_job_logs(self, job_id: str) -> str:
         """Return the end of a job's log in the latest run that has it. Use `read_log` for more."""
-        run, job = await resolve(self.client._session, Target.parse(job_id))
+        run, job = await self._target(job_id, may_be_run=False)
         lines = lines_of(await self.client.jobs.logs(job or job_id, run=run or None))
         shown = lines[-_LOG_LINES:]
         while sum(map(len, shown)) > answers.ANSWER_CHARS_MAX and len(shown) > 1:

@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING, Final
 
+from titan.api.operations.arguments import several
 from titan.api.security import (
     GetTrust,
     SetUser,
     TrustView,
 )
-from titan.errors import Conflict, NotFound, UserError
-from titan.sdk.caller import several
+from titan.errors import Conflict, UserError
 from titan.spec.namespaces import read_roles
 from titan.spec.scopes import Scope, read_scopes
 
@@ -65,17 +64,6 @@ def user_command(
         namespaces=None if namespaces is None else read_roles(namespaces),
         subject=None if sso is None else "*" if sso else "",
     )
-
-
-@contextlib.contextmanager
-def _as_not_found() -> Iterator[None]:
-    """The cluster rejects a change of a missing user or token as a `Conflict`."""
-    try:
-        yield
-    except Conflict as error:
-        if error.reason == "not_found":
-            raise NotFound(str(error)) from None
-        raise
 
 
 def _limits(

@@ -29,16 +29,18 @@ from titan.api.attention import Attention, GetAttention
 from titan.api.cluster import ListOrders, OrderView
 from titan.api.filters import audit_action, audit_kind, check_audit_filters
 from titan.api.fleet import FleetStatus
+from titan.api.operations.arguments import several
+from titan.api.operations.verbs import Asynchronous
 from titan.api.security import GetTrust, TrustView
 from titan.api.sign_in import Me, me
 from titan.api.usage import GetUsage, UsageReport
 from titan.common.moments import Moment, timestamp_ms_of
 from titan.ids import RunId
-from titan.sdk.caller import Budget, several
+from titan.sdk.caller import Budget
 from titan.sdk.calls import AsyncCallHandle
 from titan.sdk.handles import AsyncRunHandle
 from titan.sdk.logs import by_stream
-from titan.sdk.nouns import Asynchronous, Nouns
+from titan.sdk.nouns import Nouns
 from titan.sdk.session import Session
 from titan.sdk.streams import items_of
 from titan.sdk.transport import omissions
@@ -88,7 +90,7 @@ class AsyncClient(Nouns[Asynchronous]):
         self._session = Session(masters, deadline=deadline, who=who, namespace=namespace)
 
     def _noun(self, kind: Any) -> Any:
-        return kind(self, self._session)
+        return kind(self._session, client=self)
 
     @property
     def namespace(self) -> str:

@@ -4,24 +4,21 @@ from __future__ import annotations
 
 __lazy_modules__ = ["titan.spec.call_marks", "titan.spec.inputs", "titan.spec.sharing"]
 
-import datetime
 import functools
 import os
 import pwd
 import socket
 import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
 from titan.common.singletons import attempt_variables
 from titan.errors import InvalidSpec
 from titan.limits import WHO_CHARS_MAX
-from titan.spec import budgets, dates, labels, traceparent
+from titan.spec import budgets, labels, traceparent
 from titan.spec.call_marks import EACH_RUN, PROGRAM_VARIABLE, SERVICE_VARIABLE
-from titan.spec.dates import Day, Parameter
-from titan.spec.inputs import scalars
-from titan.spec.model import Concurrency, Scalar
+from titan.spec.model import Concurrency
 from titan.spec.notify import Rules, read_notify
 from titan.spec.sharing import read_concurrency
 
@@ -74,11 +71,6 @@ def trace() -> str:
     return attempt_variables().get(traceparent.VARIABLE, "")
 
 
-def several(given: Iterable[str]) -> tuple[str, ...]:
-    """An argument that takes several strings. One string is one item, never its characters."""
-    return (given,) if given and isinstance(given, str) else tuple(given)
-
-
 def labels_of(given: Mapping[str, str] | None) -> dict[str, str]:
     """Labels as they travel. Raises `InvalidSpec`."""
     if not given:
@@ -103,31 +95,6 @@ def concurrency_of(given: object) -> tuple[Concurrency, ...]:
         return () if given is None else read_concurrency(given)
     except ValueError as why:
         raise InvalidSpec(problems=(f"concurrency: {why}",)) from None
-
-
-def date_of(given: Day | None) -> str:
-    """The date of a run as it travels; "" for None. Raises `InvalidSpec`."""
-    try:
-        return "" if given is None else dates.day_of(dates.as_text(given)).isoformat()
-    except ValueError as why:
-        raise InvalidSpec(problems=(f"date: {why}",)) from None
-
-
-def dates_of(given: Day | Iterable[Day]) -> str:
-    """Dates and ranges as they travel, such as `2026-12-01..2026-12-03,2026-12-07`."""
-    several = [given] if isinstance(given, str | datetime.date) else given
-    return ",".join(str(one) for one in several)
-
-
-def values(given: Mapping[str, Parameter] | None, *, what: str) -> dict[str, Scalar]:
-    """The values as they travel. Raises `InvalidSpec` for anything but text, numbers and truth."""
-    try:
-        return scalars(given or {})
-    except ValueError as why:
-        parts: Iterable[object] = given.values() if isinstance(given, Mapping) else ()
-        is_nested = any(isinstance(one, list | tuple | Mapping) for one in parts)
-        hint = "pass it as JSON text, from json.dumps" if is_nested else ""
-        raise InvalidSpec(problems=(f"{what}: {why}",), hint=hint) from None
 
 
 def description_of(given: str) -> str:

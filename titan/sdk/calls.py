@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, ParamSpec, TypeVar
 
 import msgspec
 
+from titan.api.operations.arguments import date_of
 from titan.api.pipeline_commands import run_command
 from titan.api.submission import addition
 from titan.api.waits import Wait
@@ -21,15 +22,7 @@ from titan.limits import (
     CALLS_AWAITED_MAX,
 )
 from titan.sdk import sending
-from titan.sdk.caller import (
-    Budget,
-    budget_of,
-    date_of,
-    description_of,
-    execution,
-    labels_of,
-    owner,
-)
+from titan.sdk.caller import Budget, budget_of, description_of, execution, labels_of, owner
 from titan.sdk.graph.node import Node, as_argument, placing
 from titan.sdk.graph.pipeline import Pipeline, call_graph
 from titan.sdk.graph.project_layout import layout_of_graph, settle_in

@@ -5,8 +5,6 @@
 
 from __future__ import annotations
 
-__lazy_modules__ = ["titan.api.operations"]
-
 import asyncio
 import os
 from abc import ABC, abstractmethod
@@ -17,12 +15,10 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 import msgspec
 
 from titan.api.jobs import GetJob, GetResults, JobView, ResultView
-from titan.api.operations import Operations
-from titan.api.runs import GetRun, RunView
+from titan.api.runs import CancelJob, CancelRun, GetRun, RunView
 from titan.common.singletons import OVERLAPPING
 from titan.ids import AttemptId, Digest, JobId, RunId
 from titan.limits import LIST_PAGE_MAX
-from titan.sdk.caller import owner
 from titan.sdk.task.context import attempt_id
 from titan.sdk.task.waiting import Waits
 
@@ -153,9 +149,11 @@ class Cluster(ABC):
         task.add_done_callback(self._side_tasks.discard)
         return task
 
-    @property
-    def operations(self) -> Operations[Any]:
-        return Operations(self.write, by=owner())
+    async def cancel(self, run: str, job: str | None = None) -> None:
+        """Cancel a run, or one of its jobs with the descendants."""
+        await self.write(
+            CancelRun(run=RunId(run)) if job is None else CancelJob(run=RunId(run), job=JobId(job))
+        )
 
     async def run(self, run: str) -> RunView:
         return await self.read(GetRun(run=RunId(run), full=True), RunView)

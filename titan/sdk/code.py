@@ -14,6 +14,7 @@ import msgspec
 
 from titan.api.code import CodeView, GetCode
 from titan.api.mutations import UseCode
+from titan.api.operations.arguments import date_of
 from titan.api.pipeline_commands import run_command
 from titan.common.user_log import warn
 from titan.errors import Conflict, InvalidSpec, NotFound, UserError
@@ -21,7 +22,7 @@ from titan.ids import Digest, RunId, new_run_id
 from titan.pipeline_file.source_file import SourceFile
 from titan.project.bundle import Bundle
 from titan.project.layout import is_no_project
-from titan.sdk.caller import date_of, labels_of, owner
+from titan.sdk.caller import labels_of, owner
 from titan.sdk.stored_project import StoredProject
 from titan.spec import partial
 from titan.spec.dates import Parameter
@@ -139,7 +140,6 @@ class RunCode:
         run: object,
         path: str | os.PathLike[str],
         *,
-        moves_tasks: bool = False,
         is_one_of_many: bool = False,
     ) -> UseCode:
         """Upload the folder or file, and return the edit that makes it the run's code."""
@@ -159,11 +159,7 @@ class RunCode:
             warn("old_code", f"the code in {place} is what the run already has", once=False)
         for job, where in code.unaffected.items():
             warn("old_code", f"job '{job}' does not get the new code: {where}", once=False)
-        staying = [
-            job
-            for job in code.in_progress
-            if not moves_tasks or (await self._session.job(job, run)).live
-        ]
+        staying = [job for job in code.in_progress if (await self._session.job(job, run)).live]
         if staying and not is_one_of_many:
             warn(
                 "old_code",

@@ -5,11 +5,10 @@ from __future__ import annotations
 import contextlib
 import secrets
 from collections.abc import AsyncIterator
-from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from titan.api.jobs import JobView
-from titan.api.operations import Operations
+from titan.api.runs import CancelRun
 from titan.errors import Conflict, NotFound, TitanError
 from titan.ids import AttemptId, RunId, new_run_id
 from titan.sdk.caller import owner
@@ -93,8 +92,7 @@ class JobCommands:
                 await self._raise_start_failure(debug_run)
             if debug_run:
                 with contextlib.suppress(TitanError):
-                    write = partial(self._session.write, timeout_s=_CLEANUP_S)
-                    await Operations(write, by="").cancel(debug_run)
+                    await self._session.write(CancelRun(run=RunId(debug_run)), timeout_s=_CLEANUP_S)
             raise
         if debug_run and not session.started.is_set():
             await self._raise_start_failure(debug_run)

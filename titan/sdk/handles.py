@@ -17,13 +17,12 @@ if TYPE_CHECKING:
 
     from titan.api.gates import GateView
     from titan.api.jobs import JobView
+    from titan.api.nouns.gates import Decided, GateName
     from titan.sdk.artifacts import JobFile
     from titan.sdk.async_client import AsyncClient
     from titan.sdk.edits import RunEdits
-    from titan.sdk.gates import Decided
     from titan.sdk.graph.node import Node
     from titan.sdk.jobs.job import TitanJob
-    from titan.sdk.names import GateName
     from titan.sdk.views import RunChange
 
 T = TypeVar("T")

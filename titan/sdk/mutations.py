@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from typing import NamedTuple
 
-from titan.api.jobs import JobView
 from titan.api.mutations import (
     VertexView,
 )
@@ -16,9 +14,3 @@ class Graph(NamedTuple):
 
     revision: int
     jobs: tuple[VertexView, ...]
-
-
-def started_again(before: Iterable[JobView], after: Iterable[JobView]) -> list[str]:
-    """The IDs of the jobs that had ended before a rerun, and that it restarted."""
-    ended = {job.id: job.ended_ms for job in before if job.ended_ms}
-    return [job.id for job in after if ended.get(job.id, job.ended_ms) != job.ended_ms]

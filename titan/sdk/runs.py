@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from msgspec.structs import replace
 
 from titan.api.mutations import Add
+from titan.api.operations.arguments import date_of
 from titan.api.pipeline_commands import run_command
 from titan.api.runs import AddJobs, SubmitRun
 from titan.api.submission import addition
@@ -23,11 +24,7 @@ from titan.errors import Conflict, InvalidSpec, NotFound
 from titan.ids import Digest, JobId, RunId, new_run_id
 from titan.project.bundle import Bundle
 from titan.sdk.artifacts import UPLOADS
-from titan.sdk.caller import (
-    date_of,
-    labels_of,
-    owner,
-)
+from titan.sdk.caller import labels_of, owner
 from titan.sdk.idempotency import submit_once
 from titan.sdk.jobs.copies import copies
 from titan.sdk.jobs.job import TitanJob

@@ -7,7 +7,9 @@ from __future__ import annotations
 
 __lazy_modules__ = [
     "titan.api.commands",
+    "titan.api.mutations",
     "titan.api.paging",
+    "titan.project.identity",
     "titan.api.steps",
     "titan.sdk.artifacts",
     "titan.sdk.blobs",
@@ -23,13 +25,13 @@ __lazy_modules__ = [
     "titan.wire.refusals",
 ]
 
-
 import asyncio
 import contextlib
 import os
 import time
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Mapping, Sequence
 from functools import cached_property
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 from weakref import WeakKeyDictionary
 
@@ -37,17 +39,20 @@ import msgspec
 
 from titan.api.base import Command, Query
 from titan.api.commands import encode_command
-from titan.api.filters import state_named
-from titan.api.jobs import JobView, ListJobs, ResultView
+from titan.api.filters import PAUSED
+from titan.api.jobs import JobView, ResultView
+from titan.api.mutations import UseCode
+from titan.api.operations.caller import Caller
+from titan.api.operations.caller import Write as Change
+from titan.api.operations.lists import Keep
 from titan.api.paging import rest_of
-from titan.api.runs import RunView
-from titan.api.states import JobState
 from titan.api.steps import RecordStep
 from titan.api.waits import Wait
 from titan.common.singletons import OverlappingCall
 from titan.errors import NotLeader, ProtocolError, ReplyTooLarge, TimedOut, UserError
 from titan.ids import DEFAULT_NAMESPACE, AttemptId, Digest, JobId, RunId
-from titan.limits import BLOB_LEASE_MS_MIN, CALL_WAITS_MAX, CLIENT_DEADLINE_S, LIST_PAGE_MAX
+from titan.limits import BLOB_LEASE_MS_MIN, CALL_WAITS_MAX, CLIENT_DEADLINE_S
+from titan.project.identity import names_of
 from titan.sdk import caller
 from titan.sdk.artifacts import ArtifactFiles
 from titan.sdk.blobs import Blobs
@@ -57,7 +62,6 @@ from titan.sdk.code import RunCode
 from titan.sdk.exec import JobCommands
 from titan.sdk.hints import log_hint
 from titan.sdk.logs import Logs
-from titan.sdk.names import Pick, resolve_run
 from titan.sdk.outputs import Outputs
 from titan.sdk.results import Results
 from titan.sdk.runs import Submitter
@@ -106,7 +110,7 @@ def deadline_of(deadline: Duration | None) -> float:
     return CLIENT_DEADLINE_S if deadline is None else seconds_of(deadline, "deadline")
 
 
-class Session(Cluster):
+class Session(Cluster, Caller):
     """Belongs to one event loop. `TitanClient` describes the arguments.
 
     Inside a task, every write carries the ID of the running attempt, and is refused once that attempt is
@@ -181,6 +185,10 @@ class Session(Cluster):
     def current_namespace(self) -> str:
         """As `namespace`, but a user's default is known only once the session has connected."""
         return self.transport.namespace or DEFAULT_NAMESPACE
+
+    @property
+    def owner(self) -> str:
+        return caller.owner()
 
     @property
     def is_connected(self) -> bool:
@@ -293,20 +301,20 @@ class Session(Cluster):
             rows += value  # callers take a short page for the last, so it is completed here
             query = rest_of(query, value)
 
-    async def read_all(self, query: Query, row: type[T], *, limit: int | None = None) -> list[T]:
-        """Return the rows of a paged query, over as many pages as it takes."""
-        assert query.cursor is not None
-        rows: list[T] = []
-        position: dict[str, str | int] = {}
-        while size := min(
-            LIST_PAGE_MAX, LIST_PAGE_MAX if limit is None else max(limit - len(rows), 0)
-        ):
-            asked = msgspec.structs.replace(query, limit=size, **position)
-            rows += (page := await self.read(asked, list[row]))  # type: ignore[valid-type]
-            if len(page) < size:
-                break
-            position = {query.cursor.field: query.cursor.of(page[-1])}
-        return rows
+    async def commit(self, change: Change) -> Any:
+        if isinstance(change, Command):
+            return await self.write(change)
+        done = await self.ask(change, WriteDone)
+        if (refused := refusal(done)) is not None:
+            raise refused
+        return done.value
+
+    async def select(
+        self, query: Query, row: type[T], *keep: Keep, limit: int | None = None
+    ) -> list[T]:
+        """It warns once of what its pages lack. No run that a pause holds has been deleted."""
+        with omissions.said_once(with_deleted=getattr(query, "state", "") != PAUSED):
+            return await self.read_all(query, row, *keep, limit=limit)
 
     async def _read_held(self, query: Query, answer: type[T], *, stale: bool, wait_s: float) -> T:
         asked = Read(query=msgspec.msgpack.encode(query), stale=stale, knows=VERSION)
@@ -373,21 +381,6 @@ class Session(Cluster):
 
     # --- runs and jobs ----------------------------------------------------------------------------
 
-    async def run_named(self, run: Any, pick: Pick) -> Any:
-        """Resolve a short ID or a pipeline's name. A full ID costs no request."""
-        if isinstance(run, RunView):
-            return run.id
-        return await resolve_run(self, run, pick=pick) if isinstance(run, str) else run
-
-    async def existing_run(self, run: Any, pick: Pick) -> Any:
-        """As `run_named`, for a filter that would match nothing. Raises `NotFound`."""
-        return run and (await self.run(await self.run_named(run, pick))).id
-
-    async def jobs(self, run: object, *, state: str = "") -> list[JobView]:
-        """Return the run's jobs in submission order."""
-        query = ListJobs(run=RunId(str(run)), state=state_named(state, JobState))
-        return await self.read_all(query, JobView)
-
     async def watch_run(
         self,
         run: object,
@@ -420,6 +413,12 @@ class Session(Cluster):
             ) from None
 
     # --- files ------------------------------------------------------------------------------------
+
+    async def code_for(self, run: RunId, code: str, *, is_one_of_many: bool) -> UseCode:
+        return await self.code.use(run, code, is_one_of_many=is_one_of_many)
+
+    async def projects_of(self, code: str) -> tuple[str, ...]:
+        return await asyncio.to_thread(names_of, Path(code))
 
     async def put(self, blobs: Mapping[Digest, bytes]) -> None:
         await self.blobs.put_all(blobs)

@@ -14,10 +14,11 @@ from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterat
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, cast
 
+from titan.api.operations.verbs import Blocking
 from titan.common.singletons import fork_safe_lock
 from titan.errors import NotFound
 from titan.sdk.graph.node import as_argument
-from titan.sdk.nouns import Blocking, Nouns
+from titan.sdk.nouns import Nouns
 from titan.sdk.runtime import default_client, runtime
 from titan.sdk.task.context import Identity, TaskFacts, is_service, shared_by
 from titan.sdk.task.step_keys import split_key
@@ -113,7 +114,7 @@ class ClientBase(Nouns[Blocking]):
         yield from self._thread_loop.iterate(source)
 
     def _noun(self, kind: Any) -> Any:
-        return kind(self._client, self._client._session, blocking=self)
+        return kind(self._client._session, client=self._client, blocking=self)
 
     def _add_jobs(self, run: str, jobs: Iterable[TitanJob]) -> None:
         self._call(self._there()._add_jobs(run, jobs))

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from titan.api.fleet import FleetStatus
     from titan.api.gates import GateView
     from titan.api.jobs import JobView
+    from titan.api.nouns.gates import Decided, GateName
     from titan.api.security import TrustView
     from titan.api.sign_in import Me
     from titan.api.usage import UsageReport
@@ -32,13 +33,11 @@ if TYPE_CHECKING:
     from titan.sdk.caller import Budget
     from titan.sdk.commit import Commit
     from titan.sdk.edits import RunEdits
-    from titan.sdk.gates import Decided
     from titan.sdk.graph.node import Node
     from titan.sdk.graph.pipeline import Pipeline
     from titan.sdk.graph.task import Task
     from titan.sdk.graph.values import ValueRef
     from titan.sdk.jobs.job import TitanJob
-    from titan.sdk.names import GateName
     from titan.sdk.signals import Signal
     from titan.sdk.store_arguments import Fence
     from titan.sdk.views import RunChange

@@ -19,10 +19,9 @@ import ssl
 import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from titan.common.atomic_files import replace_file
-from titan.common.on_demand import OnDemand
 from titan.common.system_calls import HAS_PROC, memory_file
 from titan.errors import Fatal, TitanError
 from titan.security.own_files import OwnFiles, read_note, write_note
@@ -32,10 +31,7 @@ from titan.wire.distrust import distrust
 from titan.wire.endpoint import ask_roots
 from titan.wire.tls_errors import clock_is_off
 
-if TYPE_CHECKING:
-    from titan.security import certificates
-else:  # Importing `cryptography` would be a tenth of a command's time.
-    certificates = OnDemand("titan.security.certificates")
+# Functions import `certificates` themselves, because a job's environment may lack `cryptography`.
 
 _CHECKED: Final = "checked"  # a digest of what needed no renewal, and when it will
 _ROOTS: Final = "roots.pem"
@@ -113,12 +109,16 @@ class Credentials:
     @property
     def ends_ms(self) -> int:
         """When its own certificate counts no more."""
+        from titan.security import certificates
+
         return certificates.ends_ms(self.certificate)
 
     def validities(
         self, whose: str
     ) -> Iterator[tuple[str, tuple[datetime.datetime, datetime.datetime]]]:
         """From when to when each of the certificates counts that others are shown."""
+        from titan.security import certificates
+
         yield whose, certificates.validity(self.certificate)
         if self._for_pages:
             pages = Path(self._for_pages[0]).read_bytes()
@@ -129,6 +129,8 @@ class Credentials:
         return self.own_files is None and now >= self._due()
 
     def _due(self) -> datetime.datetime:
+        from titan.security import certificates
+
         first, last = certificates.validity(self.certificate)
         return last - (last - first) / 3
 
@@ -149,12 +151,16 @@ class Credentials:
 
     def has_ended(self, *, now: datetime.datetime) -> bool:
         """Whether nobody accepts the certificate any more, not even to renew it."""
+        from titan.security import certificates
+
         return now >= certificates.validity(self.certificate)[1]
 
     def is_behind(self, authorities: Sequence[str]) -> bool:
         """Whether the cluster trusts others by now, or another one signs: the first. Renewing mends it."""
         if not authorities or self.own_files is not None:
             return False
+        from titan.security import certificates
+
         if set(certificates.digests_of(self.roots)) != set(authorities):
             return True
         signs = certificates.find_root(self.roots, digest=authorities[0])
@@ -162,12 +168,16 @@ class Credentials:
 
     def trusts(self, authority: str) -> bool:
         """Whether the authority with this digest is among those that count here."""
+        from titan.security import certificates
+
         return authority in certificates.digests_of(self.roots)
 
     def is_of(self, authority: str) -> bool:
         """Whether the authority with this digest has signed the certificate."""
         if not self.trusts(authority):
             return False
+        from titan.security import certificates
+
         return certificates.is_of(
             self.certificate, certificates.find_root(self.roots, digest=authority)
         )
@@ -231,6 +241,8 @@ class Credentials:
             return None  # it is gone: that was the reason
         now_ms = time.time_ns() // 1_000_000
         there_ms = there.now_ms or now_ms
+        from titan.security import certificates
+
         first, last = (one.timestamp() * 1000 for one in certificates.validity(self.certificate))
         if not first <= there_ms < last:
             expired = distrust("own_expired", address=address, role=role)

@@ -68,3 +68,16 @@ def seconds_of(given: Duration | None, name: str = "timeout") -> float | None:
     if (found := seconds_in(given)) is None:
         raise UserError(f"{name}: invalid duration {given!r}", hint='e.g. "90s", "10m" or "1h30m"')
     return found
+
+
+@overload
+def ms_of(given: Duration, name: str) -> int: ...
+@overload
+def ms_of(given: Duration | None, name: str) -> int | None: ...
+def ms_of(given: Duration | None, name: str) -> int | None:
+    """As `seconds_of`, in milliseconds. Only 0 becomes 0, which often means no limit."""
+    if (seconds := seconds_of(given, name)) is None:
+        return None
+    if not abs(seconds) * 1000 < 2**63:
+        raise UserError(f"{name}: invalid duration {given!r}")
+    return round(seconds * 1000) or int(seconds > 0)

@@ -18,8 +18,8 @@ from unittest import mock
 from titan.api.budgets import Spend
 from titan.api.coordination import AckSignal, KvCas, KvDelete, KvIncr, KvPut, KvSetAdd, KvSetRemove
 from titan.api.effects import SetOutput
+from titan.api.operations.arguments import date_of
 from titan.errors import Conflict, TimedOut, UserError
-from titan.sdk.caller import date_of
 from titan.sdk.commit import Answer, Commit, as_list
 from titan.sdk.jobs.job import TitanJob
 from titan.sdk.payloads import json_bytes, plain_value

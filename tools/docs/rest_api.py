@@ -18,7 +18,12 @@ Json = Mapping[str, Any]
 def render() -> Iterator[str]:
     """Yields the operations by resource, then the schemas that they link to."""
     api = document(ENDPOINTS)
-    names = (name for endpoint in ENDPOINTS for name in endpoint.query.__struct_fields__)
+    names = (
+        parameter["name"]
+        for endpoint in ENDPOINTS
+        for parameter in _query(endpoint, api["paths"][endpoint.path][endpoint.method.lower()])
+        if "description" not in parameter["schema"]
+    )
     described = flat(descriptions("rest-api", found=names))
     for resource, endpoints in groupby(sorted(ENDPOINTS, key=_resource), key=_resource):
         yield f"## /{resource}"
@@ -47,11 +52,18 @@ def _operation(endpoint: Endpoint, *, operation: Json, described: Json) -> Itera
     }
     yield " · ".join(f"**{name}:** {value}" for name, value in facts.items() if value)
     rows = (
-        (*_row(one["name"], one["schema"], is_required=one["required"]), described[one["name"]])
-        for one in operation["parameters"]
-        if one["in"] == "query" and one["name"] in endpoint.query.__struct_fields__
+        (
+            *_row(one["name"], one["schema"], is_required=one["required"]),
+            one["schema"].get("description") or described[one["name"]],
+        )
+        for one in _query(endpoint, operation)
     )
     yield table(("Query parameter", "Type", "Default", "Description"), rows)
+
+
+def _query(endpoint: Endpoint, operation: Json) -> list[Json]:
+    own = endpoint.query.__struct_fields__
+    return [one for one in operation["parameters"] if one["in"] == "query" and one["name"] in own]
 
 
 def _content(message: Json) -> str:
@@ -64,10 +76,13 @@ def _schema(schema: Json) -> Iterator[str]:
     if "properties" not in schema:
         yield f"**Type:** {type_of(schema)}"
     rows = (
-        _row(name, field, is_required=name in schema.get("required", ()))
+        (
+            *_row(name, field, is_required=name in schema.get("required", ())),
+            field.get("description", ""),
+        )
         for name, field in schema.get("properties", {}).items()
     )
-    yield table(("Field", "Type", "Default"), rows)
+    yield table(("Field", "Type", "Default", "Description"), rows)
 
 
 def _row(name: str, schema: Json, *, is_required: bool) -> tuple[str, str, str]:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from titan.api.operations.names import Pick, Target
 from titan.api.steps import CountSteps
 from titan.cli import ask, output
 from titan.cli.display.losses import warn_of_change
@@ -26,7 +27,6 @@ from titan.cli.targets import (
 from titan.cli.units import Duration
 from titan.errors import UserError
 from titan.ids import RunId
-from titan.sdk.names import Pick, Target
 from titan.spec.durations import in_words
 from titan.spec.values import is_expression
 

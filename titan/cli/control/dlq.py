@@ -2,20 +2,23 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, cast
 
 import click
 
-from titan.api.mutations import DeadView, ListDead
+from titan.api.mutations import DeadView
+from titan.api.nouns.dlq import Dlq
+from titan.api.nouns.reruns import RerunOptions
+from titan.api.operations.names import Pick, Target
 from titan.cli import ask, output
+from titan.cli.derived import VerbCall, reports, takes
 from titan.cli.groups import Group
-from titan.cli.moments import moment_ms
 from titan.cli.monitor.jobs import show_job
-from titan.cli.options import Decorator, all_of, client_options
+from titan.cli.options import CODE, client_options
 from titan.cli.targets import about, complete_job, found_job, run_named, target_named
 from titan.errors import UserError
-from titan.sdk.names import Pick, Target
 
 if TYPE_CHECKING:
     from titan.sdk import AsyncClient
@@ -36,38 +39,9 @@ def dlq() -> None:
     """
 
 
-def _filters() -> Decorator:
-    options = (
-        click.option("--run", "in_run", default="", metavar="RUN", help="Filter by run."),
-        click.option("--pipeline", "name", metavar="NAME", default="", help="Filter by pipeline."),
-        click.option("--text", default="", metavar="TEXT",
-                     help="Filter by run, pipeline or job names that contain TEXT."),
-        click.option("--since", default="", metavar="WHEN",
-                     help="Only failures since this time: 90s, 15m, 2h, 7d or an ISO timestamp."),
-        click.option("--until", default="", metavar="WHEN", help="Only failures before this time."),
-        click.option("--error", "reason", default="", metavar="TEXT",
-                     help="Filter by failure reasons that contain TEXT."),
-    )  # fmt: skip
-    return all_of(options)
-
-
-@dlq.command(name="list")
-@_filters()
-@click.option("--limit", type=click.IntRange(min=1), default=50, show_default=True,
-              help="Maximum number of dead letters to list.")  # fmt: skip
-@client_options(json=True)
-def list_letters(
-    *, in_run: str, name: str, since: str, until: str, reason: str, text: str, limit: int
-) -> None:
-    """List dead letters, the latest first."""
-    since_ms, until_ms = moment_ms(since), moment_ms(until, option="until")
-    in_run = run_named(in_run)
-
-    async def work(client: AsyncClient) -> list[DeadView]:
-        query = ListDead(run=in_run, name=name, since_ms=since_ms, reason=reason, text=text)
-        return await client.dlq._letters(query, limit=limit, until_ms=until_ms)
-
-    _show(ask.run(work))
+@reports(dlq, Dlq.list, limit={"default": 50})
+def list_letters(found: list[DeadView]) -> None:
+    _show(found)
 
 
 def _show(found: list[DeadView]) -> None:
@@ -101,37 +75,21 @@ def show(*, job: tuple[str, ...], in_run: str) -> None:
     show_job(target_named(job, in_run=in_run))
 
 
-@dlq.command()
+@takes(dlq, Dlq.replay_all, name="replay", code=CODE)
 @click.argument("job", nargs=-1, metavar="[[RUN] JOB]", shell_complete=complete_job)
 @click.option(
     "--all", "everything", is_flag=True, help="Replay all dead letters that match the filters."
 )
-@_filters()
-@click.option("--dry-run", is_flag=True, help="List what would be replayed, and change nothing.")
-@client_options(json=True)
-def replay(
-    *,
-    job: tuple[str, ...],
-    everything: bool,
-    in_run: str,
-    name: str,
-    since: str,
-    until: str,
-    dry_run: bool,
-    reason: str,
-    text: str,
-) -> int:
-    """Replay dead letters in their original runs.
-
-    Select one JOB, or several with --all or a filter. Jobs that ended because of them also run
-    again. Exits with 2 if a run was refused.
-    """
-    since_ms, until_ms = moment_ms(since), moment_ms(until, option="until")
-    if not job and not (everything or in_run or name or since or until or reason or text):
+def replay(call: VerbCall[int], *, job: tuple[str, ...], everything: bool) -> int:
+    """Select one JOB, or several with --all or a filter. Exits with 2 if a run was refused."""
+    in_run = call["run"]
+    filters = {name: call[name] for name in ("pipeline", "since", "until", "error", "text")}
+    options = cast("RerunOptions", {name: call[name] for name in RerunOptions.__annotations__})
+    if not job and not (everything or in_run or any(filters.values())):
         raise UserError(
             "specify what to replay", hint="a job, --all, or a filter such as --pipeline"
         )
-    if job and (everything or name or since or until or reason or text):
+    if job and (everything or any(filters.values())):
         raise UserError("a job cannot be combined with --all or a filter", hint="choose one")
 
     if job:
@@ -141,11 +99,10 @@ def replay(
 
     async def matching(client: AsyncClient) -> list[DeadView]:
         run = (await found_job(client, target)).run if target.job else target.run
-        query = ListDead(run=run, name=name, since_ms=since_ms, reason=reason, text=text)
-        found = await client.dlq._letters(query, until_ms=until_ms)
+        found = await client.dlq.list(sys.maxsize, run=run, **filters)
         return [one for one in found if target.job in ("", one.job)]
 
-    if dry_run:
+    if call["dry_run"]:
         found = ask.run(matching)
         _say_left_out(found)
         _show([one for one in found if not one.left_out])
@@ -153,11 +110,14 @@ def replay(
 
     async def work(client: AsyncClient) -> tuple[int, Sequence[str]]:
         if target.job:
-            await client.dlq.replay(target.job, run=target.run or None)
+            await client.dlq.replay(
+                target.job, run=target.run or None, reason=call["reason"], **options
+            )
             return 1, []
         found = await matching(client)
         _say_left_out(found)
-        return await client.dlq._replay(found)
+        letters = [(one.run, one.job) for one in found if not one.left_out]
+        return await client.dlq._replay(letters, options, reason=call["reason"])
 
     count, refusals = ask.run(about(target, work) if job else work)
     for why in refusals:

@@ -7,59 +7,42 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-import click
 import msgspec
 
+from titan.api.nouns.run_changes import RunChanges
+from titan.api.operations.names import Pick
 from titan.api.pauses import PauseView, how_to_end, how_to_resume, pause_words, paused_thing
 from titan.cli import ask, output
-from titan.cli.options import Decorator, all_of, client_options, reason_option
-from titan.cli.targets import complete_run, run_named
+from titan.cli.derived import VerbCall, takes
+from titan.cli.targets import run_named
 from titan.errors import UserError
 from titan.ids import is_run_id
 from titan.limits import LIST_PAGE_MAX
-from titan.sdk.names import Pick
 from titan.sdk.transport import omissions
 
 if TYPE_CHECKING:
     from titan.sdk import AsyncClient
 
 
-def _what_options() -> Decorator:
-    options = (
-        click.argument("run", default="", shell_complete=complete_run),
-        click.option(
-            "--pipeline", default="", metavar="NAME", help="Apply to all runs of this pipeline."
-        ),
-        click.option(
-            "--all", "everything", is_flag=True, help="Apply to all runs in the namespace."
-        ),
-    )
-    return all_of(options)
-
-
-@click.command()
-@_what_options()
-@click.option("--reason", default="", metavar="TEXT", help="A reason to show with the pause.")
-@client_options(json=True)
-def pause(*, run: str, pipeline: str, everything: bool, reason: str) -> None:
-    """Pause a run, a pipeline or all runs.
-
-    Running jobs continue, but no new jobs start. Without arguments, lists the active pauses.
+@takes(None, RunChanges.pause)
+def pause(call: VerbCall[bool]) -> None:
+    """Without arguments, it lists the active pauses.
 
     \b
     Examples:
       titan pause RUN
       titan pause --pipeline etl --reason 'database upgrade'
     """
+    run, pipeline, everything = call["run"] or "", call["pipeline"], call["all"]
     if not (run or pipeline or everything):
-        if reason:
+        if call["reason"]:
             raise UserError("specify what to pause: a run, --pipeline NAME or --all")
         _list()
         return
     typed = run
 
     async def work(client: AsyncClient) -> tuple[str, bool]:
-        await client.runs.pause(run or None, pipeline=pipeline, all=everything, reason=reason)
+        await call.run(client, run=run or None)
         if pipeline and not (await _look_up(client, pipeline))[0]:
             output.say(f"warning: no saved pipeline or run is named {pipeline} yet", err=True)
         return client.namespace, typed != run and (await client.runs.get(run)).name == typed
@@ -75,23 +58,18 @@ def pause(*, run: str, pipeline: str, everything: bool, reason: str) -> None:
         output.say(f"this pauses one run; {_for_pipeline(typed, verb='pause')}")
 
 
-@click.command()
-@_what_options()
-@reason_option()
-@client_options(json=True)
-def resume(*, run: str, pipeline: str, everything: bool, reason: str) -> None:
-    """Resume a run, a pipeline or all runs.
-
+@takes(None, RunChanges.resume)
+def resume(call: VerbCall[bool]) -> None:
+    """
     \b
     Examples:
       titan resume RUN
       titan resume --pipeline etl
     """
+    run, pipeline, everything = call["run"] or "", call["pipeline"], call["all"]
 
     async def work(client: AsyncClient) -> tuple[bool, list[PauseView], str]:
-        was_paused = await client.runs.resume(
-            run or None, pipeline=pipeline, all=everything, reason=reason
-        )
+        was_paused = await call.run(client, run=run or None)
         return was_paused, await client.runs.pauses(), client.namespace
 
     with _offering_pipeline(run, verb="resume"):

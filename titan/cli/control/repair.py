@@ -5,15 +5,14 @@ from __future__ import annotations
 import time
 from collections import Counter
 from collections.abc import Sequence
-from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 import click
 
+from titan.api.nouns.run_changes import RunChanges
 from titan.api.printed import as_answered
 from titan.api.repair_batches import RepairProgress, count_words
 from titan.api.repairs import (
-    ACTIONS,
     RepairView,
     RunRepair,
     loss_words,
@@ -24,11 +23,10 @@ from titan.api.repairs import (
 from titan.api.tasks import PHASES
 from titan.cli import ask, output
 from titan.cli.confirmation import confirm, yes_option
+from titan.cli.derived import VerbCall, takes
 from titan.cli.display.losses import warn_of_losses
 from titan.cli.display.pauses import say_if_paused
-from titan.cli.moments import moment
-from titan.cli.options import client_options, reason_option
-from titan.cli.targets import complete_run
+from titan.cli.options import CODE
 
 if TYPE_CHECKING:
     from titan.sdk import AsyncClient
@@ -36,82 +34,14 @@ if TYPE_CHECKING:
 _EXIT_REFUSED: Final = 2
 _EXAMPLES: Final = 5  # of each list, when a repair has many calls
 _PROGRESS_S: Final = 2.0
-keep_steps_option = click.option(
-    "--keep-steps",
-    is_flag=True,
-    help="Keep steps, checkpoints and completed work even if a job has another command, arguments "
-    "or variables.",
-)
-start_over_option = click.option(
-    "--start-over",
-    is_flag=True,
-    help="Discard the steps, calls, checkpoints and unread signals of the jobs, so that their "
-    "effects happen again.",
-)
-old_code_option = click.option(
-    "--old-code", is_flag=True, help="Take tasks back to the code that recorded their steps."
-)
 
 
-@click.command()
-@click.argument("runs", nargs=-1, metavar="[RUN]...", shell_complete=complete_run)
-@click.option("--action", type=click.Choice(ACTIONS), default="rerun", show_default=True,
-              help="What to do with the jobs; succeed marks them as succeeded.")  # fmt: skip
-@click.option("--pipeline", metavar="NAME", default="", help="Only runs of this pipeline.")
-@click.option("--table", metavar="NAME", default="",
-              help="Make this table again for --dates, whatever their state.")  # fmt: skip
-@click.option("--task", metavar="NAME", default="", help="Only detached calls of this task.")
-@click.option(
-    "--calls", type=click.Choice(PHASES), help="Only the calls that `titan tasks` counts as such."
-)
-@click.option("--failure", metavar="GROUP", default="",
-              help="Only calls in this group of failures; see `titan tasks get`.")  # fmt: skip
-@click.option("--state", default="", metavar="STATE",
-              help="Only runs in this state, not those with failures (to cancel: active).")  # fmt: skip
-@click.option("--dates", default=None, metavar="DATES",
-              help="Only runs for these dates, such as 2026-12-01 or 2026-12-01..2026-12-07.")  # fmt: skip
-@click.option("--since", default="", metavar="WHEN",
-              help="Only runs submitted from this time on, such as 2h, 7d or 2026-12-01.")  # fmt: skip
-@click.option("--until", default="", metavar="WHEN", help="Only runs submitted before this time.")
-@click.option("--label", "labels", multiple=True, metavar="KEY[=VALUE]",
-              help="Only runs with this label. If repeated, all must match.")  # fmt: skip
-@click.option("--param", "parameters", multiple=True, metavar="NAME[=VALUE]",
-              help="Only runs with this parameter. If repeated, all must match.")  # fmt: skip
-@click.option("--job", "jobs", multiple=True, metavar="JOB",
-              help="This job instead of the failed ones; may be repeated.")  # fmt: skip
-@click.option("--item", "items", multiple=True, metavar="ITEM",
-              help="This item of a fan-out; may be repeated.")  # fmt: skip
-@click.option("--code", type=click.Path(exists=True, path_type=Path), metavar="PATH",
-              help="Upload this project as the code of failed runs and queued calls.")  # fmt: skip
-@click.option("--latest", is_flag=True, help="Rerun with the saved pipeline's latest version.")
-@click.option("--keep-completed", is_flag=True,
-              help="Keep the calls and steps of tasks, and with --latest all completed jobs "
-                   "whose definition is unchanged.")  # fmt: skip
-@keep_steps_option
-@start_over_option
-@old_code_option
-@click.option("--clean-up", is_flag=True,
-              help="With --action cancel: let suspended tasks run their compensations.")  # fmt: skip
-@click.option("--dry-run", is_flag=True, help="Show what would happen, and change nothing.")
+@takes(None, RunChanges.repair, code=CODE, calls={"type": click.Choice(PHASES), "metavar": None})
 @click.option("--wait", is_flag=True,
               help="Wait for the runs, and exit with 1 unless all of them complete.")  # fmt: skip
 @yes_option
-@reason_option()
-@client_options(json=True)
-def repair(
-    *, runs: tuple[str, ...], since: str, until: str, wait: bool, yes: bool, **given: Any
-) -> int:
-    """Rerun, skip, mark as succeeded or cancel jobs in many runs.
-
-    Name runs, or select them with filters. The action applies to their failed jobs, unless you
-    name jobs or items, and what follows those jobs runs again. Exits with 2 if a run was refused.
-
-    With --latest, completed jobs also run again if their definition or the project's code has
-    changed. If jobs or dependencies have changed, a new run replaces the old one. A failed run
-    with steps, checkpoints or unread signals keeps them and its completed jobs, unless you pass
-    --start-over.
-
-    Cancelling by --pipeline, --dates or --since alone also stops backfills from starting those dates.
+def repair(call: VerbCall[RepairView], *, wait: bool, yes: bool) -> int:
+    """Exits with 2 if a run was refused.
 
     \b
     Examples:
@@ -123,31 +53,28 @@ def repair(
       titan repair RUN --action skip --item broken.png
       titan repair RUN --action succeed --job load --reason 'loaded by hand'
     """
-    times = {"since": moment(since, option="since"), "until": moment(until, option="until")}
 
     async def work(client: AsyncClient) -> int:
-        asked: dict[str, Any] = given | times | {"calls": given["calls"] or ""}
         tally = _Tally(keeps_runs=wait)
-        found = await client.runs.repair(
-            runs or None,
-            before_change=lambda plan: announce(plan.runs, yes=yes),
-            on_progress=tally.add,
-            **asked,
+        found = await call.run(
+            client, before_change=lambda plan: announce(plan.runs, yes=yes), on_progress=tally.add
         )
-        is_brief = tally.has_batches or bool(given["task"] or given["calls"] or given["failure"])
+        is_brief = tally.has_batches or bool(call["task"] or call["calls"] or call["failure"])
         code = await report(
             client,
             found,
             wait=wait,
-            is_latest=given["latest"],
+            is_latest=call["latest"],
             is_brief=is_brief,
             unlisted=tally.runs[len(found.runs) :],
         )
         if is_brief and found.dry_run and tally.losing:
             output.say(f"in all, this means {loss_words(tally.losing)}", err=True)
-        if is_brief or given["code"]:
+        if is_brief or call["code"]:
             return code
-        is_default = found.action == "rerun" and not (runs or given["state"] or given["table"])
+        is_default = found.action == "rerun" and not (
+            call["runs"] or call["state"] or call["table"]
+        )
         if found.left_out and not output.wants_json():
             allowed = (left.run for left in found.left_out if left.run and not left.superseded_by)
             if named := next(allowed, ""):
@@ -250,6 +177,10 @@ def _say(found: RepairView, *, is_latest: bool, most: int | None) -> None:
         output.say(f"would then run {dependent.words}")
     if found.dry_run and any(one.repeated_calls for one in found.runs):
         output.say("hint: --keep-completed reuses completed calls", err=True)
+    if found.dry_run and found.runs:
+        output.say(
+            f"nothing was changed; to do exactly this, pass --if-plan {found.plan}", err=True
+        )
     newer = [one for one in found.runs if one.version < one.latest_version]
     if newer and found.action == "rerun" and not is_latest:
         one = newer[0]

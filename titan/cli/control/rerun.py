@@ -5,28 +5,25 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from contextlib import suppress
-from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from titan.api.nouns.reruns import RerunOptions
+from titan.api.nouns.run_changes import RunChanges
+from titan.api.operations.names import Pick, Target
+from titan.api.runs import RunView
 from titan.cli import ask, output
 from titan.cli.confirmation import yes_option
-from titan.cli.control.repair import (
-    announce,
-    keep_steps_option,
-    old_code_option,
-    report,
-    start_over_option,
-)
+from titan.cli.control.repair import announce, report
+from titan.cli.derived import VerbCall, has_plan_option, is_dry_run, takes
 from titan.cli.display.pauses import say_if_paused
-from titan.cli.options import client_options, reason_option
+from titan.cli.options import CODE
 from titan.cli.submit.local_files import note
-from titan.cli.targets import about, complete_run, run_named
+from titan.cli.targets import about, run_named
 from titan.errors import AccessDenied, NotFound, TitanError, UserError
 from titan.ids import RunId
-from titan.sdk.names import Pick, Target
 from titan.spec.globs import clean
 
 if TYPE_CHECKING:
@@ -37,50 +34,15 @@ _COMPARE_S: Final = 5.0
 _NAMES_SHOWN: Final = 3
 
 
-@click.command()
-@click.argument("run", shell_complete=complete_run)
-@click.option(
-    "--from", "job", default="", metavar="JOB", help="Rerun this job and its descendants."
-)
-@click.option("--code", type=click.Path(exists=True, path_type=Path), metavar="PATH",
-              help="Upload this project folder or pipeline file as the run's new code.")  # fmt: skip
-@click.option(
-    "--latest", is_flag=True, help="Use the saved pipeline's latest version; see `titan repair`."
-)
-@keep_steps_option
-@start_over_option
-@old_code_option
+@takes(None, RunChanges.rerun, code=CODE)
 @click.option(
     "-f", "--follow", is_flag=True, help="Show progress, and exit with 1 unless the run completes."
 )
 @click.option("--out", multiple=True, metavar="PATTERN",
               help="Follow the run, and then download its matching artifacts.")  # fmt: skip
 @yes_option
-@reason_option()
-@client_options(json=True)
-def rerun(
-    *,
-    run: str,
-    job: str,
-    code: Path | None,
-    latest: bool,
-    keep_steps: bool,
-    start_over: bool,
-    old_code: bool,
-    follow: bool,
-    out: tuple[str, ...],
-    yes: bool,
-    reason: str,
-) -> int:
-    """Rerun the failed jobs of a run.
-
-    The jobs run again in the same run, along with the jobs that ended because of them. If no job
-    failed, reruns the cancelled jobs.
-
-    They use the code that the run has, unless you pass --code or --latest. With --code, completed
-    jobs keep their results. An unfinished job keeps its steps, checkpoint and unread signals, and
-    stops if its new code does not replay the steps.
-
+def rerun(call: VerbCall[list[str]], *, follow: bool, out: tuple[str, ...], yes: bool) -> int:
+    """
     \b
     Examples:
       titan rerun RUN --follow
@@ -88,6 +50,7 @@ def rerun(
       titan rerun RUN --code . --start-over
       titan rerun RUN --from transform
     """
+    job, code, latest, old_code = call["from_"], call["code"], call["latest"], call["old_code"]
     if latest and code is not None:
         raise UserError("--latest and --code are mutually exclusive")
     if old_code and (latest or code is not None):
@@ -96,8 +59,11 @@ def rerun(
         patterns = [*map(clean, out)]
     except ValueError as error:
         raise UserError(f"--out: {error}") from None
-    run = run_named(run, pick=Pick.ONLY)
+    run = run_named(call["run"], pick=Pick.ONLY)
     follow = follow or bool(out)
+    options: dict[str, Any] = {name: call[name] for name in RerunOptions.__annotations__} | {
+        "jobs": job
+    }
 
     async def work(client: AsyncClient) -> int:
         from titan.cli.submit.interrupts import EXIT_LEFT
@@ -111,38 +77,19 @@ def rerun(
         return exit_code if is_complete else exit_code or 1
 
     async def start(client: AsyncClient) -> int:
-        from titan.sdk.mutations import started_again
-
-        repair = partial(
-            client.runs.repair, run, jobs=job, keep_steps=keep_steps, start_over=start_over
-        )
-        try:
-            plan = await repair(latest=latest, dry_run=True)
-            if code and any(one.kept_checkpoints or one.kept_signals for one in plan.runs):
-                plan = await repair(code=code, dry_run=True)  # It may give a job other arguments.
-        except (AccessDenied, UserError):
-            pass  # the rerun itself reports a refusal
-        else:
-            announce(plan.runs, yes=yes)
-        if latest:
-            found = await repair(latest=True, reason=reason)
+        if not is_dry_run():
+            await _announce(client, run, options, yes=yes)
+        if latest and not has_plan_option():  # It may replace the run, which a repair reports.
+            found = await client.runs.repair(run, reason=call["reason"], **options)
             return await report(client, found, wait=follow, is_latest=True)
         before = await client._session.jobs(run)
-        revision, names = await client.runs._rerun(
-            run,
-            before,
-            from_=job,
-            code=code,
-            keep_steps=keep_steps,
-            start_over=start_over,
-            old_code=old_code,
-            reason=reason,
-        )
-        if code is None and not old_code:
+        names = await call.run(client, run=run)
+        if code is None and not (old_code or latest):
             await _note_local_changes(client, run, job)
-        elif not (job or old_code):
+        elif not (job or old_code or latest):
             _note_kept(before)
-        await _hint_at_others(client, run, has_new_code=code is not None)
+        view = await client.runs.get(run)
+        await _hint_at_others(client, view, has_new_code=code is not None)
         await say_if_paused(client, run)
         if follow:
             from titan.cli.submit.follow import follow_to_the_end
@@ -150,12 +97,25 @@ def rerun(
             return await follow_to_the_end(
                 client, RunId(run), as_json=output.wants_json(), outlives_us=True
             )
-        names = names or started_again(before, await client._session.jobs(run))
         words = f"rerunning {output.some(names)}" if names else "rerun requested"
-        output.report(f"run {run}: {words}", run=run, revision=revision, jobs=names)
+        output.report(f"run {run}: {words}", run=run, revision=view.revision, jobs=names)
         return 0
 
     return ask.run(about(Target(run, job), work))
+
+
+async def _announce(client: AsyncClient, run: str, options: dict[str, Any], *, yes: bool) -> None:
+    """The rerun itself reports a refusal."""
+    try:
+        without_code: dict[str, Any] = options | {"code": None}
+        plan = await client.runs.repair(run, dry_run=True, **without_code)
+        if options["code"] and any(one.kept_checkpoints or one.kept_signals for one in plan.runs):
+            plan = await client.runs.repair(
+                run, dry_run=True, **options
+            )  # It may give a job other arguments.
+    except (AccessDenied, UserError):
+        return
+    announce(plan.runs, yes=yes)
 
 
 def _note_kept(before: Sequence[JobView]) -> None:
@@ -182,9 +142,8 @@ async def _note_local_changes(client: AsyncClient, run: str, job: str) -> None:
         note(f"the jobs use the run's code, not your changes to {names}; to use them: {remedy}")
 
 
-async def _hint_at_others(client: AsyncClient, run: str, *, has_new_code: bool) -> None:
+async def _hint_at_others(client: AsyncClient, view: RunView, *, has_new_code: bool) -> None:
     """A rerun takes no newer version, and starts nothing in a parent run whose job has ended."""
-    view = await client.runs.get(run)
     if view.latest_version > view.pipeline_version and not has_new_code:
         note(
             f"the run has version {view.pipeline_version}; --latest uses version {view.latest_version}"

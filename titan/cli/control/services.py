@@ -9,15 +9,18 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from titan.api.nouns.services import Services
+from titan.api.operations.names import Pick, Target
 from titan.api.printed import as_printed
-from titan.api.services import ServiceChange, ServiceStatus, ServiceView
+from titan.api.services import ServiceChange, ServiceRevision, ServiceStatus, ServiceView
 from titan.cli import ask, output, verbs
+from titan.cli.derived import VerbCall, plan_options, print_view, takes
 from titan.cli.groups import Group
 from titan.cli.options import client_options, seconds_option
 from titan.cli.paths import EXISTING_FILE
 from titan.cli.targets import about, complete_job, read_target, run_named
-from titan.errors import DeployFailed, NotFound, TitanError
-from titan.sdk.names import Pick, Target
+from titan.errors import Conflict, DeployFailed, NotFound, TitanError
+from titan.sdk.nouns.services import Services as DeployedServices
 
 if TYPE_CHECKING:
     from titan.sdk import AsyncClient
@@ -37,16 +40,14 @@ def services() -> None:
     """
 
 
-@services.command("list")
-@click.argument("name", default="")
-@click.option("--run", "in_run", default="", metavar="RUN", help="Only the services of this run.")
-@click.option(
-    "--unconfirmed", is_flag=True, help="Only stopped replicas that may still run on a worker."
-)
-@client_options(json=True)
-def list_services(*, name: str, in_run: str, unconfirmed: bool) -> None:
-    """List active services, or those named NAME."""
-    show(name, run=run_named(in_run), unconfirmed=unconfirmed)
+@takes(services, Services.list)
+def list_services(call: VerbCall[list[ServiceView]]) -> None:
+    show(
+        call["name"],
+        run=run_named(call["run"] or ""),
+        unconfirmed=call["unconfirmed"],
+        limit=call["limit"],
+    )
 
 
 @services.command()
@@ -61,7 +62,7 @@ def get(*, name: str) -> None:
         show(name)
 
 
-def show(name: str, *, run: str = "", unconfirmed: bool = False) -> None:
+def show(name: str, *, run: str = "", unconfirmed: bool = False, limit: int | None = None) -> None:
     """Print the services."""
 
     async def work(client: AsyncClient) -> tuple[list[ServiceView], dict[str, str]]:
@@ -70,7 +71,7 @@ def show(name: str, *, run: str = "", unconfirmed: bool = False) -> None:
         return active + await client.services.list(name, run, unconfirmed=True), names
 
     found, names = ask.run(work)
-    found = verbs.selected("services list", found)
+    found = found[:limit]
     if output.wants_json():
         output.print_json([as_printed(view) for view in found])
         return
@@ -325,17 +326,15 @@ def rollback(*, name: str, revision: int | None, timeout: float) -> None:
     _show_replicas(ask.run(work))
 
 
-@services.command()
-@click.argument("name")
-@client_options(json=True)
-def history(*, name: str) -> None:
-    """List the revisions of a service, newest first."""
-    revisions = ask.run(lambda client: client.services._revisions(name))
-    if not revisions:
+@takes(services, Services.history)
+def history(call: VerbCall[list[ServiceRevision]]) -> None:
+    name, found = call["name"], []
+    try:
+        found = call()
+    except NotFound:
         verbs.warn_if_missing("service", name, lambda client: client.services.status(name))
-    found = verbs.selected("services history", revisions)
     if output.wants_json():
-        output.print_json([as_printed(one) for one in found])
+        print_view(found)
         return
     output.print_table(
         ("#revision", "status", "action", "run", "by", "when", "reason"),
@@ -358,6 +357,7 @@ def history(*, name: str) -> None:
 @services.command()
 @click.argument("name", nargs=-1, required=True, metavar="[RUN] NAME", shell_complete=complete_job)
 @click.option("--run", "in_run", default="", metavar="RUN", help="The run the service belongs to.")
+@plan_options()
 @client_options(json=True)
 def stop(name: tuple[str, ...], in_run: str) -> None:
     """Stop all replicas of a service and their child processes.
@@ -370,7 +370,7 @@ def stop(name: tuple[str, ...], in_run: str) -> None:
         and name[0].endswith((".yaml", ".yml"))
         and Path(name[0]).is_file()
     ):
-        names = ask.run(lambda client: client.services.stop_all(name[0]))
+        names = VerbCall(DeployedServices.stop_all, path=name[0])()
         words = f"stopped: {', '.join(names)}" if names else f"no service of {name[0]} is deployed"
         left = ask.run(lambda client: client.services.list(unconfirmed=True))
         _report_stop(words, [one for one in left if one.service in names], names=names)
@@ -386,7 +386,13 @@ def stop(name: tuple[str, ...], in_run: str) -> None:
     target = Target(run_named(run, pick=Pick.ACTIVE), job)
 
     async def work(client: AsyncClient) -> list[ServiceView]:
-        await client.services._stop(job, target.run or None)
+        try:
+            await VerbCall(Services.stop, name=job, run=target.run or None).run(client)
+        except Conflict as error:
+            if error.reason != "stop_unconfirmed" or not await client.services.list(
+                job, target.run, unconfirmed=True
+            ):
+                raise
         return await client.services.list(job, target.run, unconfirmed=True)
 
     _report_stop(f"service {job} is stopped", ask.run(about(target, work)), name=job)

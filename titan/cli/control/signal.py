@@ -7,12 +7,12 @@ from typing import Any
 
 import click
 
+from titan.api.operations.names import Pick
 from titan.cli import ask, output
 from titan.cli.groups import ValueCommand
 from titan.cli.options import client_options
 from titan.cli.targets import target_named
 from titan.errors import UserError
-from titan.sdk.names import Pick
 
 
 @click.command(cls=ValueCommand)

@@ -9,14 +9,16 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from titan.cli import ask, output, verbs
+from titan.api.operations.names import resolve_run
+from titan.cli import ask, output
+from titan.cli.derived import VerbCall, takes
 from titan.cli.groups import Group
 from titan.cli.options import client_options
 from titan.cli.paths import EXISTING_FILE
 from titan.cli.submit.left_files import download_run
 from titan.errors import NotFound, TitanError, UserError
 from titan.ids import is_run_id
-from titan.sdk.names import resolve_run
+from titan.sdk.nouns.artifacts import Artifacts
 from titan.spec.byte_sizes import format_size
 from titan.spec.file_names import readable
 from titan.spec.globs import clean
@@ -71,31 +73,27 @@ def artifacts() -> None:
     """
 
 
-@artifacts.command("list")
-@click.argument("what", default="")
+@takes(artifacts, Artifacts.list)
 @click.option("--run", "in_run", default="", metavar="RUN", help="List this run's artifacts.")
-@client_options(json=True)
-def list_artifacts(*, what: str, in_run: str) -> None:
-    """List a run's artifacts or published keys.
-
-    WHAT is a key prefix or a run. With --run, it is a prefix of the files' paths.
-    """
+def list_artifacts(call: VerbCall[list[ArtifactView]], *, in_run: str) -> None:
+    """WHAT is a key prefix or a run. With --run, it is a prefix of the files' paths."""
+    what = call["prefix"]
 
     async def work(client: AsyncClient) -> tuple[list[Any], bool]:
-        keys = [] if in_run or is_run_id(what) else await client.artifacts.list(what)
+        keys = [] if in_run or is_run_id(what) else await call.run(client)
         run = "" if keys else await resolve_run(client._session, in_run or what)
         if not in_run and not is_run_id(run):
-            return [_key_row(key) for key in verbs.selected("artifacts list", keys)], False
+            return [_key_row(key) for key in keys], False
         if in_run and is_run_id(what) and what != run:
             raise UserError(f"{what} and --run {in_run} are different runs", hint="give only one")
-        if verbs.filters().keys() - {"limit"}:
+        if call["since"] or call["until"]:
             raise UserError("--since and --until are for published keys, not a run's files")
         files = [
             one
             for one in await client.runs.artifacts(run)
             if not in_run or what == run or one.path.startswith(what)
         ]
-        return [_file_row(file) for file in verbs.selected("artifacts list", files)], True
+        return [_file_row(file) for file in files[: call["limit"]]], True
 
     rows, is_run = ask.run(work)
     if output.wants_json():

@@ -7,10 +7,10 @@ import time
 import click
 
 from titan.api.coordination import ClaimView, LockView
-from titan.api.printed import as_printed
-from titan.cli import ask, output, verbs
+from titan.api.nouns.locks import Locks
+from titan.cli import output
+from titan.cli.derived import shows
 from titan.cli.groups import Group
-from titan.cli.options import client_options
 
 
 @click.group(cls=Group)
@@ -25,18 +25,8 @@ def locks() -> None:
     """
 
 
-@locks.command("list")
-@click.argument("prefix", default="")
-@client_options(json=True)
-def list_locks(*, prefix: str) -> None:
-    """List locks with their holders, fencing tokens and waiters.
-
-    Pass PREFIX to filter by name.
-    """
-    found = verbs.selected("locks list", ask.run(lambda client: client.locks.list(prefix)))
-    if output.wants_json():
-        output.print_json([as_printed(one) for one in found])
-        return
+@shows(locks, Locks.list, get=Locks.get)
+def list_locks(found: list[LockView]) -> None:
     output.print_table(
         ("lock", "#token", "holder", "data", "ends", "#waiting"),
         [_row(one, holder) for one in found for holder in one.holders],

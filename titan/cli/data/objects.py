@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import click
-import msgspec
 
-from titan.cli import ask, output
-from titan.cli.confirmation import confirm, yes_option
+from titan.api.keyed_objects import ObjectView
+from titan.api.nouns.objects import Objects
+from titan.cli import output
+from titan.cli.derived import reports, shows
 from titan.cli.groups import Group
-from titan.cli.options import client_options
 from titan.spec.byte_sizes import format_size
 
 
@@ -23,16 +23,8 @@ def objects() -> None:
     """
 
 
-@objects.command("list")
-@click.option("--search", default="", metavar="TEXT", help="Only names that contain this text.")
-@click.option("--limit", type=click.IntRange(min=1), metavar="N", help="At most this many rows.")
-@client_options(json=True)
-def list_objects(*, search: str, limit: int | None) -> None:
-    """List objects with their worker, last call and size of state."""
-    found = ask.run(lambda client: client.objects.list(search=search, limit=limit))
-    if output.wants_json():
-        output.print_json(msgspec.to_builtins(found))
-        return
+@shows(objects, Objects.list)
+def list_objects(found: list[ObjectView]) -> None:
     rows = [
         (
             one.name,
@@ -48,18 +40,6 @@ def list_objects(*, search: str, limit: int | None) -> None:
     )
 
 
-@objects.command("close")
-@click.argument("name")
-@yes_option
-@client_options(json=True)
-def close(*, name: str, yes: bool) -> None:
-    """Delete the state of an object, and end its process.
-
-    NAME is CLASS/KEY. The next call makes a new object. Its volumes stay.
-    """
-    confirm(f"deletes the state of {name}", yes=yes)
-    ask.run(lambda client: client.objects.close(name))
-    if output.wants_json():
-        output.print_json({"name": name, "closed": True})
-    else:
-        output.say(f"closed {name}")
+@reports(objects, Objects.close)
+def close(_done: None, *, name: str) -> None:
+    output.report(f"closed {name}", name=name, closed=True)

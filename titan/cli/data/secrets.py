@@ -9,16 +9,17 @@ from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
 import click
-import msgspec
 
-from titan.cli import ask, output, verbs
+from titan.api.nouns.secrets import Secrets
+from titan.api.secrets import SecretView
+from titan.cli import ask, output
+from titan.cli.derived import VerbCall, is_dry_run, shows, takes
 from titan.cli.groups import Group
 from titan.cli.operate import recovery_key
-from titan.cli.options import client_options
 from titan.errors import TitanError, UserError
 from titan.files.text_files import read_stream
 from titan.limits import SECRET_BYTES_MAX, SECRET_BYTES_MIN
-from titan.spec.secrets import why_not_name, why_not_value
+from titan.spec.secrets import why_not_name
 
 if TYPE_CHECKING:
     from titan.sdk import AsyncClient
@@ -37,39 +38,28 @@ def secrets() -> None:
     """
 
 
-@secrets.command("set")
-@click.argument("name")
+@takes(secrets, Secrets.set, json=False)
 @click.option("--from-file", "file", type=click.Path(dir_okay=False, path_type=Path),
               help="Read the value from a text file, including a final newline.")  # fmt: skip
-@click.option("--pipeline", "patterns", multiple=True, metavar="PATTERN",
-              help="Restrict the secret to pipelines that match a pattern, such as 'etl-*'; "
-              "may be repeated.")  # fmt: skip
 @click.option("--keep-value", is_flag=True, help="Change only the restriction.")
-@client_options()
-def set_secret(
-    *, name: str, file: Path | None, patterns: tuple[str, ...], keep_value: bool
-) -> None:
-    """Create or update a secret.
-
-    Prompts for the value, or reads it from a pipe or file.
+def set_secret(call: VerbCall[SecretView], *, file: Path | None, keep_value: bool) -> None:
+    """Prompts for the value, or reads it from a pipe or file.
 
     \b
     Examples:
       titan secrets set API_KEY --from-file key.txt --pipeline 'etl-*'
     """
-    if problem := why_not_name(name):
+    if problem := why_not_name(name := call["name"]):
         raise UserError(problem)
     if keep_value and file is not None:
         raise click.UsageError("specify either --keep-value or --from-file")
-    value = None if keep_value else _value(name, file)
-    if value is not None and (problem := why_not_value(value)):
-        raise UserError(problem)
+    value = None if keep_value or is_dry_run() else _value(name, file)
 
     async def work(client: AsyncClient) -> Sequence[str]:
-        await client.secrets._put(name, value, allowed=patterns or None)
+        await call.write(client, value=value)
         with suppress(TitanError):  # it is set, whether or not it can be listed
             return (await client.secrets.get(name)).allowed
-        return patterns
+        return call["pipelines"] or ()
 
     allowed = ask.run(work)
     only = f", only for the pipelines {', '.join(allowed)}" if allowed else ""
@@ -96,14 +86,8 @@ def _text(source: BinaryIO) -> str:
     return read_stream(source, bytes_max=2 * (SECRET_BYTES_MAX + 3))  # UTF-16, mark and CRLF
 
 
-@secrets.command("list")
-@client_options(json=True)
-def list_secrets() -> None:
-    """List secrets with their scope, author and last use."""
-    found = verbs.selected("secrets list", ask.run(lambda client: client.secrets.list()))
-    if output.wants_json():
-        output.print_json(msgspec.to_builtins(found))
-        return
+@shows(secrets, Secrets.list, get=Secrets.get)
+def list_secrets(found: list[SecretView]) -> None:
     output.print_table(
         ("name", "pipelines", "set", "by", "last used", "in"),
         [
@@ -121,33 +105,23 @@ def list_secrets() -> None:
     )
 
 
-@secrets.command("delete")
-@click.argument("name")
-@client_options()
-def remove(*, name: str) -> None:
-    """Delete a secret.
-
-    Jobs that request it fail before they start.
-    """
+@takes(secrets, Secrets.delete)
+def remove(call: VerbCall[None]) -> None:
+    name = call["name"]
 
     async def work(client: AsyncClient) -> list[str]:
         known = await client.secrets.list()
-        await client.secrets.delete(name)
+        await call.run(client)
         return [use for one in known if one.name == name for use in one.needed_by]
 
     uses = ask.run(work)
-    output.say(f"secret {name} is deleted")
+    output.report(f"secret {name} is deleted", name=name, deleted=True)
     if uses:
         output.say(f"warning: these fail until you set it again: {', '.join(uses)}", err=True)
 
 
-@secrets.command()
-@client_options(json=True)
-def rotate() -> None:
-    """Re-encrypt all secrets with a new key.
-
-    Their values do not change.
-    """
-    count = ask.run(lambda client: client.secrets.rotate())
+@takes(secrets, Secrets.rotate)
+def rotate(call: VerbCall[int]) -> None:
+    count = call()
     output.report(f"{output.counted(count, 'secret')} re-encrypted with a new key", rotated=count)
     recovery_key.warn_of_rotation()

@@ -11,13 +11,15 @@ import click
 
 from titan.api.coordination import KvView
 from titan.api.printed import as_printed
-from titan.cli import ask, output, verbs
+from titan.cli import ask, output
+from titan.cli.derived import shows
 from titan.cli.groups import Group, ValueCommand
 from titan.cli.options import client_options
 from titan.cli.paths import EXISTING_FILE
 from titan.cli.readers import while_somebody_reads
 from titan.cli.units import Duration
 from titan.errors import Conflict, NotFound, UserError
+from titan.sdk.nouns.store import Store
 from titan.spec.byte_sizes import format_size
 from titan.spec.durations import in_words
 
@@ -102,15 +104,8 @@ def delete(*, key: str) -> None:
     output.confirm(f"key {key} is deleted")
 
 
-@store.command("list")
-@click.argument("prefix", default="")
-@client_options(json=True)
-def list_keys(*, prefix: str) -> None:
-    """List the keys that start with PREFIX."""
-    items = verbs.selected("store list", ask.run(lambda client: client.store.list(prefix)))
-    if output.wants_json():
-        output.print_json([as_printed(item) for item in items])
-        return
+@shows(store, Store.list)
+def list_keys(items: list[KvView]) -> None:
     output.print_table(
         ("key", "value", "#version", "expires"),
         [(item.key, _shown(item), str(item.version), _expiry(item)) for item in items],

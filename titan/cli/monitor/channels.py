@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import time
-from typing import TypeVar
 
 import click
 import msgspec
 
 from titan.api.channels import ChannelView, NoticeView
-from titan.cli import ask, output, verbs
+from titan.api.nouns.channels import Channels
+from titan.cli import output, verbs
+from titan.cli.derived import VerbCall, add_plain_commands, reports, shows, takes
 from titan.cli.groups import Group
-from titan.cli.options import client_options
 from titan.errors import TitanError, UserError
 from titan.spec.channels import is_catalog
 from titan.spec.notify import KINDS, LINEAGE, read_rules, written_rules
@@ -29,47 +29,16 @@ def channels() -> None:
     """
 
 
-@channels.command("set")
-@click.argument("name")
-@click.argument("address", default="")
+@takes(channels, Channels.set, json=False, on=None, urgent=None, quiet_hours={"metavar": "22:00-07:00"},
+       digest={"type": str, "metavar": "15m|08:00"})  # fmt: skip
 @click.option("--on", "rules", metavar="KIND,…",
               help=f"Cluster-wide events to notify about: {', '.join(KINDS)}, or none. Add a "
               "delay with late=30m.  [default: all but late and backlog]")  # fmt: skip
 @click.option(
-    "--quiet-hours",
-    "quiet",
-    metavar="22:00-07:00",
-    help="Quiet hours, such as 22:00-07:00, or none. Notifications are held until they end.",
-)
-@click.option(
-    "--digest",
-    metavar="15m|08:00",
-    help="Batch notifications into one message per interval (15m) or per day; none disables "
-    "batching.",
-)
-@click.option(
-    "--timezone",
-    help="Time zone for --quiet-hours and --digest, such as Europe/Berlin.  [default: UTC]",
-)
-@click.option(
     "--urgent", metavar="KIND,…", help="Events that bypass --quiet-hours and --digest, or none."
 )
-@client_options()
-def set_channel(
-    *,
-    name: str,
-    address: str,
-    rules: str | None,
-    quiet: str | None,
-    digest: str | None,
-    timezone: str | None,
-    urgent: str | None,
-) -> None:
-    """Create or update a notification channel.
-
-    ADDRESS is https://… for a webhook, slack://… or mailto:…, or
-    openlineage+https://… for a data catalog.
-
+def set_channel(call: VerbCall[ChannelView], *, rules: str | None, urgent: str | None) -> None:
+    """
     \b
     Examples:
       titan channels set ops https://alerts.example.org --quiet-hours 22:00-07:00
@@ -78,20 +47,10 @@ def set_channel(
         on = None if rules is None else read_rules(rules)
     except ValueError as error:
         raise UserError(f"--on: {error}") from None
-    kinds = None if urgent is None else [one.strip() for one in _or_none(urgent).split(",") if one]
-
+    words = "" if urgent == "none" else urgent
+    kinds = None if words is None else [kind.strip() for kind in words.split(",") if kind]
     delays = None if on is None else {kind: delay_ms / 1000 for kind, delay_ms in on.items()}
-    made = ask.run(
-        lambda client: client.channels.set(
-            name,
-            address,
-            on=delays,
-            quiet_hours=_or_none(quiet),
-            digest=_or_none(digest),
-            timezone=timezone,
-            urgent=kinds,
-        )
-    )
+    name, made = call["name"], call(on=delays, urgent=kinds)
     events = _events(made) or "what pipelines ask for"
     if made.quiet or made.digest:
         events += f" ({written_pace(made.quiet, made.digest, made.timezone, made.urgent)})"
@@ -104,22 +63,8 @@ def _events(channel: ChannelView) -> str:
     return LINEAGE if is_catalog(channel.address) else written_rules(channel.on)
 
 
-_Given = TypeVar("_Given", str, str | None)
-
-
-def _or_none(text: _Given) -> _Given:
-    """What people call none has no letters elsewhere."""
-    return "" if text == "none" else text
-
-
-@channels.command("list")
-@client_options(json=True)
-def list_channels() -> None:
-    """List channels with their events and last delivery."""
-    found = verbs.selected("channels list", ask.run(lambda client: client.channels.list()))
-    if output.wants_json():
-        output.print_json(msgspec.to_builtins(found))
-        return
+@shows(channels, Channels.list, get=Channels.get)
+def list_channels(found: list[ChannelView]) -> None:
     output.print_table(
         ("name", "address", "on", "when", "last sent", "waiting", "problem"),
         [
@@ -138,22 +83,9 @@ def list_channels() -> None:
     )
 
 
-@channels.command()
-@click.argument("name", default="")
-@click.option(
-    "--limit",
-    type=click.IntRange(1, 1000),
-    default=20,
-    show_default=True,
-    help="Maximum number of notifications to list.",
-)
-@client_options(json=True)
-def messages(*, name: str, limit: int) -> None:
-    """List sent and pending notifications, newest first.
-
-    Pass NAME to show only one channel.
-    """
-    found = ask.run(lambda client: client.channels.messages(name, limit=limit, **verbs.filters()))
+@takes(channels, Channels.messages, limit={"default": 20})
+def messages(call: VerbCall[list[NoticeView]]) -> None:
+    name, found = call["name"], call()
     if name and not found:
         verbs.warn_if_missing("channel", name, lambda client: client.channels.get(name))
     if output.wants_json():
@@ -184,24 +116,15 @@ def _delivery(notice: NoticeView) -> str:
     return f"retrying: {notice.problem}" if notice.problem else "pending"
 
 
-@channels.command("delete")
-@click.argument("name")
-@client_options()
-def remove(*, name: str) -> None:
-    """Delete a channel and its pending notifications."""
-    ask.run(lambda client: client.channels.delete(name))
-    output.say(f"channel {name} is deleted")
-
-
-@channels.command("test")
-@click.argument("name")
-@client_options(json=True)
-def try_channel(*, name: str) -> None:
-    """Send a test notification and print the response."""
-    sent = ask.run(lambda client: client.channels.test(name))
+@reports(channels, Channels.test)
+def try_channel(sent: NoticeView, *, name: str) -> None:
+    """It prints the response."""
     if output.wants_json():
         output.print_json(msgspec.to_builtins(sent))
     elif not sent.problem:
         output.say(f"delivered to {name}: {sent.answer}")
     if sent.problem:
         raise TitanError(f"delivery to {name} failed: {sent.problem}")
+
+
+add_plain_commands(channels, Channels)

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from titan.api.mutations import RevisionView, VertexView
+from titan.api.operations.names import Pick
 from titan.api.printed import as_printed, as_readable
 from titan.api.shown import shown_amount, shown_name
 from titan.cli import ask, output
@@ -16,7 +17,6 @@ from titan.cli.options import client_options
 from titan.cli.targets import run_named
 from titan.cli.text import Text
 from titan.errors import UserError
-from titan.sdk.names import Pick
 from titan.spec.durations import in_words
 from titan.spec.messages import amount_of
 

@@ -11,6 +11,10 @@ import click
 from titan.api import old_records
 from titan.api.attempts import begun, ended_attempts
 from titan.api.jobs import GetJobSpec, JobView, ListJobs
+from titan.api.nouns.jobs import Jobs
+from titan.api.nouns.reruns import RerunOptions
+from titan.api.nouns.run_changes import RunChanges
+from titan.api.operations.names import Pick, Target, active_runs_named
 from titan.api.origins import given_words, origin_words, quoted
 from titan.api.pauses import how_to_end, pause_words
 from titan.api.printed import as_printed
@@ -19,7 +23,8 @@ from titan.api.services import ListServices, ServiceView
 from titan.api.shown import shown_amount, shown_name
 from titan.api.states import SUSPENDED, AttemptRecord
 from titan.api.steps import CountSteps, StepView
-from titan.cli import ask, output, verbs
+from titan.cli import ask, output
+from titan.cli.derived import VerbCall, is_dry_run, plan_options, takes
 from titan.cli.display.attention import print_attention
 from titan.cli.display.job_table import JOB_COLUMNS, job_row, print_folded, print_jobs
 from titan.cli.display.losses import warn_of_change
@@ -27,22 +32,18 @@ from titan.cli.display.ranks import print_ranks
 from titan.cli.display.steps import attempt_numbers, say_steps
 from titan.cli.groups import Group
 from titan.cli.monitor.runs import labels_words, shown_state
-from titan.cli.options import client_options, reason_option
+from titan.cli.options import CODE, client_options, reason_option
 from titan.cli.targets import (
     about,
     complete_job,
-    complete_run,
     find,
     found_job,
-    job_arguments,
-    run_named,
     target_named,
 )
 from titan.common.concurrently import together
 from titan.config import as_typed
 from titan.errors import NotLeader, Unavailable, UserError
 from titan.ids import JobId, RunId
-from titan.sdk.names import Pick, Target, active_runs_named
 from titan.sdk.transport import omissions
 from titan.spec.byte_sizes import format_mib
 from titan.spec.durations import in_words
@@ -65,41 +66,29 @@ def jobs() -> None:
     """
 
 
-@jobs.command("list")
-@click.argument("run", shell_complete=complete_run)
-@click.option(
-    "--state",
-    default="",
-    metavar="STATE",
-    help="Only jobs in this state; failed includes DEAD, except with --json.",
-)
-@click.option("--items-of", "group", default="", metavar="NAME",
-              help="Only the items of this foreach job or mapped function.")  # fmt: skip
-@click.option("--item", default="", metavar="TEXT", help="Only items whose name contains this.")
-@client_options(json=True)
-def list_jobs(*, run: str, state: str, group: str, item: str) -> None:
-    """List the jobs of a run.
-
-    Jobs appear in submission order. With --items-of or --item, failures come first.
+@takes(jobs, Jobs.list)
+def list_jobs(call: VerbCall[list[JobView]]) -> None:
+    """With --json, --state failed leaves out the DEAD jobs.
 
     \b
     Examples:
       titan jobs RUN --state RUNNING
       titan jobs RUN --items-of resize --item img_09
     """
-    run = run_named(run)
 
     async def work(client: AsyncClient) -> tuple[list[JobView], dict[str, str]]:
         names = {} if output.wants_json() else await ask.worker_names(client)
-        return await client.jobs.list(run, state=state, items_of=group, item=item), names
+        return await call.run(client, limit=None), names
 
-    found, names = ask.run(about(Target(run, ""), work))
-    if output.wants_json() and state.upper() == "FAILED":  # programs rely on the exact state
+    found, names = ask.run(work)
+    if (
+        output.wants_json() and call["state"].upper() == "FAILED"
+    ):  # programs rely on the exact state
         if dead := sum(job.state == "DEAD" for job in found):
             left = output.counted(dead, "DEAD job")
             output.say(f"note: --json leaves out {left}; use --state dead", err=True)
         found = [job for job in found if job.state != "DEAD"]
-    found = verbs.selected("jobs list", found)
+    found = found[: call["limit"]]
     if output.wants_json():
         output.print_json([as_printed(job) for job in found])
     else:
@@ -406,6 +395,7 @@ def _show_decisions(view: JobView) -> None:
 @click.option("--run", "in_run", default="", metavar="RUN", help="The run, or the job's run.")
 @click.option("--clean-up", is_flag=True, help="Wake suspended tasks to run their compensations.")
 @reason_option()
+@plan_options()
 @client_options(json=True)
 def cancel(*, what: tuple[str, ...], in_run: str, clean_up: bool, reason: str) -> None:
     """Cancel a run, or a job and its descendants.
@@ -437,9 +427,9 @@ def cancel(*, what: tuple[str, ...], in_run: str, clean_up: bool, reason: str) -
         held = [job.id for job in jobs if job.reason == old_records.CAUSE]
         running = await _running(client, found) if clean_up and not ended else []
         if not ended:
-            await client._session.operations.cancel(
-                found.run, found.job or None, reason=reason, clean_up=clean_up
-            )
+            verb = Jobs.cancel if found.job else RunChanges.cancel
+            call = VerbCall(verb, run=found.run, job=found.job or None)
+            await call.run(client, reason=reason, clean_up=clean_up)
         if running:
             output.say(
                 f"note: --clean-up does not apply to {output.some(running)}: a running task gets"
@@ -457,9 +447,9 @@ def cancel(*, what: tuple[str, ...], in_run: str, clean_up: bool, reason: str) -
         return found, ended, clean_up and bool(held)
 
     found, ended, is_waiting = ask.run(about(target, work))
-    verb = "cancelling" if is_waiting else "cancelled"
+    done = "cancelling" if is_waiting else "cancelled"
     output.report(
-        f"{found} has already finished ({ended})" if ended else f"{verb} {found}",
+        f"{found} has already finished ({ended})" if ended else f"{done} {found}",
         **found._asdict(),
         cancelled=not ended,
     )
@@ -499,26 +489,20 @@ async def _check_not_a_pipeline(client: AsyncClient, job: Target) -> None:
         output.say(f"warning: {text}, which is not cancelled", err=True)
 
 
-@click.command()
-@job_arguments()
-@reason_option()
-@client_options(json=True)
-def retry(*, run: str, job: str, reason: str) -> None:
-    """Retry a finished job.
-
-    Also reruns the descendants that ended because of it, or all of them if
-    one produces a table.
-
+@takes(None, Jobs.retry, code=CODE)
+def retry(call: VerbCall[None]) -> None:
+    """
     \b
     Examples:
       titan retry RUN train
     """
-    target = target_named((run, job), pick=Pick.ONLY)
+    target = target_named((call["run"] or "", call["job"]), pick=Pick.ONLY)
 
     async def work(client: AsyncClient) -> Target:
         found = await find(client, target)
-        await warn_of_change(client, CountSteps(run=RunId(found.run), retry=JobId(found.job)))
-        await client.jobs.retry(found.job, run=found.run, reason=reason)
+        if not (is_dry_run() or any(call.given.get(name) for name in RerunOptions.__annotations__)):
+            await warn_of_change(client, CountSteps(run=RunId(found.run), retry=JobId(found.job)))
+        await call.run(client, run=found.run, job=found.job)
         return found
 
     found = ask.run(about(target, work))

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from titan.api.attempts import assignment_number, begun, ended_attempts
+from titan.api.operations.names import Target, is_settled
 from titan.cli import ask, output
 from titan.cli.moments import moment
 from titan.cli.options import client_options
@@ -19,7 +20,6 @@ from titan.cli.targets import about, as_typed, complete_job, found_job, resolve_
 from titan.cli.text import Styled, log_line
 from titan.common.moments import timestamp_ms_of
 from titan.errors import NotFound, UserError
-from titan.sdk.names import Target, is_settled
 
 if TYPE_CHECKING:
     from titan.api.jobs import JobView

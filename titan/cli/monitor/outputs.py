@@ -14,12 +14,12 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 import msgspec
 
+from titan.api.operations.names import Target
 from titan.cli import ask, output
 from titan.cli.options import client_options
 from titan.cli.targets import about, complete_job, found_job, target_named
 from titan.cli.text import Styled
 from titan.errors import NotFound, TransientResult
-from titan.sdk.names import Target
 from titan.spec.call_marks import PICKLED
 
 if TYPE_CHECKING:

@@ -11,21 +11,22 @@ from typing import TYPE_CHECKING
 import click
 
 from titan.api.activity import DetachedTask, ListDetachedTasks
+from titan.api.nouns.run_changes import RunChanges
+from titan.api.nouns.runs import Runs
+from titan.api.operations.names import Target
 from titan.api.origins import date_words, given_words
 from titan.api.pauses import how_to_end, pause_words
-from titan.api.printed import as_printed
-from titan.api.runs import NOT_DETACHED, ORIGINS, RunView
+from titan.api.runs import NOT_DETACHED, RunView
 from titan.cli import ask, output
+from titan.cli.derived import add_plain_commands, shows
 from titan.cli.groups import Group
-from titan.cli.moments import moment
 from titan.cli.options import client_options
 from titan.cli.targets import about, complete_run, run_named
 from titan.cli.text import Styled, Text
 from titan.cli.units import Duration
 from titan.errors import TitanError
 from titan.ids import RunId
-from titan.limits import FIRST_LOOK_S, PIPELINE_VERSION_MAX
-from titan.sdk.names import Target
+from titan.limits import FIRST_LOOK_S
 
 if TYPE_CHECKING:
     from titan.sdk import AsyncClient
@@ -47,77 +48,19 @@ def runs() -> None:
     """
 
 
-@runs.command("list")
-@click.option("--limit", type=click.IntRange(min=1), default=50, show_default=True,
-              help="Maximum number of runs to list.")  # fmt: skip
-@click.option("--pipeline", "name", metavar="NAME", default="", help="Only runs of this pipeline.")
-@click.option("--state", default="", type=click.Choice(["", *RUN_STATES, "PAUSED"], case_sensitive=False),
-              metavar="STATE", help="Only runs in this state, or those that are paused.")  # fmt: skip
-@click.option("--label", "labels", multiple=True, metavar="KEY[=VALUE]",
-              help="Filter by label, as KEY=VALUE or KEY. If repeated, all must match.")  # fmt: skip
-@click.option("--param", "parameters", multiple=True, metavar="NAME[=VALUE]",
-              help="Filter by parameter. If repeated, all must match.")  # fmt: skip
-@click.option("--origin", default="", metavar="KIND[:NAME]",
-              help=f"Only runs started this way: {', '.join(ORIGINS)}.")  # fmt: skip
-@click.option("--owner", default="", metavar="TEXT", help="Only runs whose owner contains this.")
-@click.option("--version", type=click.IntRange(min=1, max=PIPELINE_VERSION_MAX), default=None,
-              metavar="N", help="Only runs of this version of a saved pipeline.")  # fmt: skip
-@click.option("--since", default="", metavar="WHEN",
-              help="Only runs submitted from this time on, such as 2h, 7d or 2026-12-01.")  # fmt: skip
-@click.option("--until", default="", metavar="WHEN", help="Only runs submitted before this time.")
-@click.option("--dates", default=None, metavar="DATES",
-              help="Only runs for these dates, such as 2026-12-01 or 2026-12-01..2026-12-07.")  # fmt: skip
-@client_options(json=True)
-def list_runs(
-    *,
-    limit: int,
-    name: str,
-    state: str,
-    labels: tuple[str, ...],
-    parameters: tuple[str, ...],
-    origin: str,
-    owner: str,
-    version: int | None,
-    since: str,
-    until: str,
-    dates: str | None,
-) -> None:
-    """List runs, newest first.
-
-    Without a filter or --json, detached calls are counted by task instead of listed.
+@shows(runs, Runs.list, limit={"default": 50})
+async def list_runs(found: list[RunView], *, limit: int, client: AsyncClient) -> None:
+    """Without a filter or --json, detached calls are counted by task instead of listed.
 
     \b
     Examples:
       titan runs --pipeline etl --state FAILED
       titan runs --param region=apac --origin schedule:nightly
     """
-
-    since_s = moment(since, option="since")
-
-    async def listed(client: AsyncClient) -> list[RunView]:
-        return await client.runs.list(
-            limit,
-            pipeline=name,
-            state=state.upper(),
-            labels=labels,
-            parameters=parameters,
-            origin=origin,
-            owner=owner,
-            version=version or 0,
-            since=since_s,
-            until=moment(until, option="until"),
-            dates=dates,
-        )
-
-    found = ask.run(listed)
-    if output.wants_json():
-        output.print_json([as_printed(run) for run in found])
-        return
-    is_filtered = any(
-        (name, state, labels, parameters, origin, owner, version, since, until, dates)
-    )
+    given = click.get_current_context().params
+    is_filtered = any(value for name, value in given.items() if name != "limit")
     if not is_filtered and any(run.origin == "detached" for run in found):
-        tasks, others = ask.run(lambda client: _grouped(client, limit))
+        tasks, others = await _grouped(client, limit)
         if tasks:
             _print_tasks(tasks)
             if not (found := others):
@@ -232,3 +175,6 @@ def wait(*, run: str, timeout_s: float | None) -> int:
         return tell_end(await client._session.job(view.name, run))
 
     return ask.run(about(Target(run, ""), work))
+
+
+add_plain_commands(runs, RunChanges)

@@ -6,12 +6,12 @@ import shlex
 
 import click
 
+from titan.api.nouns.tasks import Tasks
 from titan.api.pauses import pause_words
-from titan.api.printed import as_printed
 from titan.api.tasks import PHASES, TaskView
-from titan.cli import ask, output, verbs
+from titan.cli import output
+from titan.cli.derived import add_plain_commands, shows
 from titan.cli.groups import Group
-from titan.cli.options import client_options, reason_option
 
 
 @click.group(cls=Group)
@@ -29,14 +29,8 @@ def tasks() -> None:
     """
 
 
-@tasks.command("list")
-@client_options(json=True)
-def list_tasks() -> None:
-    """List tasks with their calls, oldest wait and throughput."""
-    found = ask.run(lambda client: client.tasks.list(**verbs.filters()))
-    if output.wants_json():
-        output.print_json([as_printed(task) for task in found])
-        return
+@shows(tasks, Tasks.list)
+def list_tasks(found: list[TaskView]) -> None:
     phases = PHASES[:-1]
     rows = [
         (
@@ -51,15 +45,8 @@ def list_tasks() -> None:
     output.print_table(columns, rows, empty="no task has detached calls")
 
 
-@tasks.command()
-@click.argument("name")
-@client_options(json=True)
-def get(*, name: str) -> None:
-    """Show why a task's calls wait, and its failures by exception and line."""
-    task = ask.run(lambda client: client.tasks.get(name))
-    if output.wants_json():
-        output.print_json(as_printed(task))
-        return
+@shows(tasks, Tasks.get)
+def get(task: TaskView) -> None:
     counts = (f"{count:,} {phase}" for phase in PHASES if (count := getattr(task, phase)))
     output.say(f"calls        {', '.join(counts)}")
     if task.pause and pause_words(task.pause) != task.wait_reason:
@@ -100,23 +87,4 @@ def _duration(ms: int | None) -> str:
     return "-" if ms is None else output.took(1, 1 + ms)
 
 
-@tasks.command()
-@click.argument("name")
-@reason_option()
-@client_options()
-def pause(*, name: str, reason: str) -> None:
-    """Hold a task's queued and future calls. Running calls continue."""
-    ask.run(lambda client: client.tasks.pause(name, reason=reason))
-    output.say(
-        f"task {name} is paused; to resume: titan tasks resume {shlex.quote(name)}{output.here()}"
-    )
-
-
-@tasks.command()
-@click.argument("name")
-@reason_option()
-@client_options()
-def resume(*, name: str, reason: str) -> None:
-    """Let a paused task's calls start."""
-    was_paused = ask.run(lambda client: client.tasks.resume(name, reason=reason))
-    output.say(f"task {name} is resumed" if was_paused else f"task {name} had no pause of its own")
+add_plain_commands(tasks, Tasks)

@@ -9,13 +9,13 @@ import click
 import msgspec
 
 from titan.api.fanouts import FAILED, failures
+from titan.api.operations.names import Target
 from titan.api.triggers import DateView, ListTriggers, TriggerView
 from titan.cli import ask, output
 from titan.cli.options import client_options
 from titan.cli.targets import about, complete_job, run_named, target_named
 from titan.cli.text import Styled
 from titan.ids import JobId, is_run_id
-from titan.sdk.names import Target
 from titan.spec.triggers import DATE, in_words
 
 if TYPE_CHECKING:

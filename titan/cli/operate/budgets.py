@@ -2,22 +2,21 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 import click
-import msgspec
 
-from titan.api.budgets import BudgetView
-from titan.cli import ask, output, verbs
+from titan.api.budgets import AgentRunView, BudgetView
+from titan.api.nouns.agents import Agents
+from titan.api.nouns.budgets import Budgets
+from titan.cli import output
+from titan.cli.derived import shows
 from titan.cli.groups import Group
-from titan.cli.options import client_options
 from titan.cli.units import Duration
-from titan.errors import UserError
-from titan.sdk.names import Pick, resolve_run
 from titan.spec.durations import in_words
 
 if TYPE_CHECKING:
-    from titan.sdk import AsyncClient
+    pass
 
 _COLUMNS = ("budget", "jobs", "cpu time", "wall time", "units", "#waiting", "on limit", "exhausted")
 
@@ -34,104 +33,44 @@ def budgets() -> None:
     """
 
 
-@budgets.command("list")
-@client_options(json=True)
-def list_budgets() -> None:
-    """List the budgets."""
-    _print_budgets(verbs.selected("budgets list", ask.run(lambda client: client.budgets.list())))
+@shows(budgets, Budgets.list)
+def list_budgets(found: list[BudgetView]) -> None:
+    _print_budgets(found)
 
 
-@budgets.command("get")
-@click.argument("budget")
-@client_options(json=True)
-def show(*, budget: str) -> None:
-    """Show a budget's limits and usage.
-
-    BUDGET is a run ID or `agent:NAME`.
-    """
-
-    async def work(client: AsyncClient) -> BudgetView:
-        return await client.budgets.get(await _budget_id(client, budget, pick=Pick.NEWEST))
-
-    one = ask.run(work)
-    if output.wants_json():
-        output.print_json(msgspec.to_builtins(one))
-    else:
-        _print_budgets([one])
-        if one.gate:
-            output.say(
-                f"an increase needs approval: titan approve {one.gate} --run "
-                f"{one.gate_run}{output.here()}"
-            )
+@shows(budgets, Budgets.get)
+def show(budget: BudgetView) -> None:
+    _print_budgets([budget])
+    if budget.gate:
+        output.say(
+            f"an increase needs approval: titan approve {budget.gate} "
+            f"--run {budget.gate_run}{output.here()}"
+        )
 
 
-@budgets.command("set")
-@click.argument("budget")
-@click.option("--jobs", type=click.IntRange(min=-1), help="Maximum total number of jobs.")
-@click.option(
-    "--depth", type=click.IntRange(min=-1), help="Maximum nesting depth of sub-runs; 0 allows none."
+_LIMIT: Final = {"type": Duration(min_s=-1)}
+
+
+@shows(
+    budgets,
+    Budgets.set,
+    wall_time=_LIMIT,
+    cpu_time=_LIMIT,
+    on_limit={"type": click.Choice(["fail", "queue", "gate"]), "metavar": None},
 )
-@click.option("--wall-time", "wall_s", type=Duration(min_s=-1), metavar="DURATION",
-              help="Wall-clock limit from the start of the budget, after which its runs are "
-              "cancelled.")  # fmt: skip
-@click.option("--cpu-time", "cpu_s", type=Duration(min_s=-1), metavar="DURATION",
-              help="Limit on the total CPU time of finished attempts.")  # fmt: skip
-@click.option("--unit", "pairs", multiple=True, metavar="NAME=N",
-              help="Limit on a custom unit that tasks spend, such as tokens=50000; may be "
-              "repeated.")  # fmt: skip
-@click.option("--on-limit", type=click.Choice(["fail", "queue", "gate"]),
-              help="At the limit, reject new work, make it wait, or request approval.")  # fmt: skip
-@client_options(json=True)
-def set_budget(
-    *, budget: str, jobs: int | None, depth: int | None, wall_s: float | None,
-    cpu_s: float | None, pairs: tuple[str, ...], on_limit: str | None,
-) -> None:  # fmt: skip
-    """Set a budget's limits.
-
-    BUDGET is a run ID or `agent:NAME`; an agent budget is created if needed. Omitted limits are
-    unchanged, and -1 removes a limit.
-
+def set_budget(budget: BudgetView) -> None:
+    """
     \b
     Examples:
       titan budgets set r-0123456789abcdef0123 --jobs 200
       titan budgets set agent:nightly --jobs 1000 --unit tokens=50000 --on-limit gate
     """
-    units = dict(map(_unit, pairs))
-
-    async def work(client: AsyncClient) -> BudgetView:
-        return await client.budgets.set(
-            await _budget_id(client, budget, pick=Pick.ACTIVE),
-            jobs=jobs, depth=depth, wall_time=wall_s, cpu_time=cpu_s, units=units,
-            on_limit=on_limit,
-        )  # fmt: skip
-
-    one = ask.run(work)
-    if output.wants_json():
-        output.print_json(msgspec.to_builtins(one))
-    else:
-        _print_budgets([one])
-        if one.depth_max is not None:
-            output.say(f"maximum depth of sub-runs: {one.depth_max}", err=True)
-
-
-async def _budget_id(client: AsyncClient, text: str, *, pick: Pick) -> str:
-    return (
-        text if text.startswith("agent:") else await resolve_run(client._session, text, pick=pick)
-    )
-
-
-def _unit(pair: str) -> tuple[str, int]:
-    name, _, amount = pair.partition("=")
-    try:
-        return name, int(amount)
-    except ValueError:
-        raise UserError(f"--unit {pair!r} is not NAME=N", hint="e.g. tokens=50000") from None
+    _print_budgets([budget])
+    if budget.depth_max is not None:
+        output.say(f"maximum depth of sub-runs: {budget.depth_max}", err=True)
 
 
 def _print_budgets(found: list[BudgetView]) -> None:
-    if output.wants_json():
-        output.print_json([msgspec.to_builtins(one) for one in found])
-        return
     output.print_table(
         _COLUMNS,
         [
@@ -183,22 +122,8 @@ def agents() -> None:
     """
 
 
-@agents.command("list")
-@click.option(
-    "--limit",
-    type=click.IntRange(min=1),
-    default=100,
-    show_default=True,
-    metavar="N",
-    help="Maximum number of agent runs to list.",
-)
-@client_options(json=True)
-def list_agents(*, limit: int) -> None:
-    """List agent runs, newest first."""
-    found = ask.run(lambda client: client.agents.list(limit, **verbs.filters()))
-    if output.wants_json():
-        output.print_json([msgspec.to_builtins(one) for one in found])
-        return
+@shows(agents, Agents.list)
+def list_agents(found: list[AgentRunView]) -> None:
     output.print_table(
         ("agent run", "state", "#stages", "jobs", "started", "took", "cpu time", "budget"),
         [
@@ -218,15 +143,8 @@ def list_agents(*, limit: int) -> None:
     )
 
 
-@agents.command("get")
-@click.argument("agent_run_id")
-@client_options(json=True)
-def show_agent(*, agent_run_id: str) -> None:
-    """Show an agent run with its stages, oldest first."""
-    one = ask.run(lambda client: client.agents.get(agent_run_id))
-    if output.wants_json():
-        output.print_json(msgspec.to_builtins(one))
-        return
+@shows(agents, Agents.get)
+def show_agent(one: AgentRunView) -> None:
     output.say(f"{one.id}: ", output.styled(one.state), ", ", output.count_words(one.jobs))
     if one.budget is not None:
         _print_budgets([one.budget])

@@ -7,7 +7,9 @@ from typing import TYPE_CHECKING
 import click
 import msgspec
 
+from titan.api.nouns.environments import Environments
 from titan.cli import ask, output
+from titan.cli.derived import shows
 from titan.cli.groups import Group
 from titan.cli.options import client_options
 from titan.errors import NotFound, UserError
@@ -15,8 +17,6 @@ from titan.spec.byte_sizes import format_size
 
 if TYPE_CHECKING:
     from titan.api.environments import EnvironmentList
-
-_worker = click.option("--worker", default="", metavar="WORKER", help="Only on this worker.")
 
 
 @click.group(cls=Group)
@@ -30,19 +30,10 @@ def environments() -> None:
     """
 
 
-@environments.command("list")
-@_worker
-@click.option("--limit", type=click.IntRange(min=1), metavar="N", help="At most this many rows.")
-@client_options(json=True)
-def list_environments(*, worker: str, limit: int | None) -> None:
-    """List environments, including those being built."""
-    _show(worker=worker, limit=limit)
-
-
 @environments.command("delete")
 @click.argument("ids", nargs=-1, metavar="[ID]...")
 @click.option("--all", "is_all", is_flag=True, help="Remove every environment.")
-@_worker
+@click.option("--worker", default="", metavar="WORKER", help="Only on this worker.")
 @client_options(json=True)
 def remove(*, ids: tuple[str, ...], is_all: bool, worker: str) -> None:
     """Remove environments, so that the next job rebuilds them.
@@ -65,11 +56,8 @@ def remove(*, ids: tuple[str, ...], is_all: bool, worker: str) -> None:
             raise NotFound(f"no worker has an environment {given}", hint="titan environments list")
 
 
-def _show(*, worker: str, limit: int | None) -> None:
-    found = ask.run(lambda client: client.environments.list(worker=worker, limit=limit))
-    if output.wants_json():
-        output.print_json(msgspec.to_builtins(found))
-        return
+@shows(environments, Environments.list)
+def list_environments(found: EnvironmentList) -> None:
     rows = [
         (
             one.id,

@@ -6,15 +6,15 @@ from typing import TYPE_CHECKING
 
 import click
 
+from titan.api.nouns.namespaces import Namespaces
 from titan.api.printed import as_printed
-from titan.cli import ask, output, verbs
+from titan.cli import output
+from titan.cli.derived import add_plain_commands, reports, shows
 from titan.cli.groups import Group
 from titan.cli.operate import teams
-from titan.cli.options import client_options
 
 if TYPE_CHECKING:
     from titan.api.namespaces import NamespaceView
-    from titan.api.teams import TeamView
     from titan.sdk import AsyncClient
 
 
@@ -32,40 +32,28 @@ def namespaces() -> None:
     """
 
 
-@namespaces.command("list")
-@client_options(json=True)
-def list_namespaces() -> None:
-    """List the namespaces you can access; * marks the current one."""
-
-    async def work(client: AsyncClient) -> tuple[str, list[NamespaceView]]:
-        return client.namespace, await client.namespaces.list()
-
-    current, found = ask.run(work)
-    found = verbs.selected("namespaces list", found)
-    if output.wants_json():
-        output.print_json(found)
-        return
+@shows(namespaces, Namespaces.list)
+def list_namespaces(found: list[NamespaceView], *, client: AsyncClient) -> None:
+    """A star marks the current one."""
     output.print_table(
         ("namespace", "your role", "#live runs", "holds"),
         [
-            (one.name + " *" * (one.name == current), one.role, str(one.live_runs), _holds(one))
+            (
+                one.name + " *" * (one.name == client.namespace),
+                one.role,
+                str(one.live_runs),
+                _holds(one),
+            )
             for one in found
         ],
         empty="you have no permissions in any namespace",
     )
 
 
-@namespaces.command()
-@click.argument("name")
-@client_options(json=True)
-def get(*, name: str) -> None:
-    """Show what a namespace holds, and its share, quotas and usage."""
-
-    async def work(client: AsyncClient) -> tuple[NamespaceView, list[TeamView]]:
-        usage = [one for one in await client.namespaces.usage() if one.name == name]
-        return await client.namespaces.get(name), usage
-
-    found, usage = ask.run(work)
+@reports(namespaces, Namespaces.get)
+async def get(found: NamespaceView, *, name: str, client: AsyncClient) -> None:
+    """It also shows its share, quotas and usage."""
+    usage = [team for team in await client.namespaces.usage() if team.name == name]
     if output.wants_json():
         output.print_json({**as_printed(found), "usage": usage[0] if usage else None})
         return
@@ -79,19 +67,8 @@ def _holds(one: NamespaceView) -> str:
     return ", ".join(words) or "-"
 
 
-@namespaces.command("delete")
-@click.argument("name")
-@client_options()
-def remove(*, name: str) -> None:
-    """Delete an empty namespace and its audit log.
-
-    Records of runs whose files have expired go too, unless --records-for is set.
-    Refused while users, tokens, pools or workers name it. Its home and caches stay
-    on the workers, out of reach of a new namespace with the same name.
-    """
-    ask.run(lambda client: client.namespaces.delete(name))
-    output.say(f"namespace {name} is deleted")
-
-
 for _command in (teams.set_team, teams.remove, teams.list_teams, teams.limits):
     namespaces.add_command(_command)
+
+
+add_plain_commands(namespaces, Namespaces)

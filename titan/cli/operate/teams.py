@@ -8,9 +8,11 @@ from typing import TYPE_CHECKING
 import click
 import msgspec
 
-from titan.api.teams import Claimant, TeamView, team_command, unknown_resources
+from titan.api.nouns.namespaces import Namespaces
+from titan.api.teams import Claimant, LimitsView, TeamView, team_command, unknown_resources
 from titan.api.workers import WorkerView
 from titan.cli import ask, output, verbs
+from titan.cli.derived import VerbCall, shows, takes
 from titan.cli.options import client_options
 from titan.spec.messages import SIZES, quantity, resource_name
 from titan.spec.sharing import rate_words
@@ -19,15 +21,9 @@ if TYPE_CHECKING:
     from titan.sdk import AsyncClient
 
 
-@click.command("usage")
-@client_options(json=True)
-def list_teams() -> None:
-    """List namespaces with their usage and queued jobs."""
-    found = ask.run(lambda client: client.namespaces.usage())
-    if output.wants_json():
-        output.print_json(msgspec.to_builtins(found))
-    else:
-        print_teams(found)
+@shows(None, Namespaces.usage)
+def list_teams(found: list[TeamView]) -> None:
+    print_teams(found)
 
 
 @click.command("set")
@@ -65,15 +61,9 @@ def set_team(*, name: str, share: int | None, quotas: tuple[str, ...]) -> None:
         output.say(warning)
 
 
-@click.command("reset")
-@click.argument("name")
-@client_options()
-def remove(*, name: str) -> None:
-    """Reset a namespace's share and quotas.
-
-    Its runs are kept.
-    """
-    was_set = ask.run(lambda client: client.namespaces.reset(name))
+@takes(None, Namespaces.reset, json=False)
+def remove(call: VerbCall[bool]) -> None:
+    name, was_set = call["name"], call()
     if not was_set:
         verbs.warn_if_missing("namespace", name, lambda client: client.namespaces.get(name))
     output.say(
@@ -81,14 +71,8 @@ def remove(*, name: str) -> None:
     )
 
 
-@click.command()
-@client_options(json=True)
-def limits() -> None:
-    """List the namespace's active concurrency keys and rate limits."""
-    found = ask.run(lambda client: client.namespaces.limits())
-    if output.wants_json():
-        output.print_json(msgspec.to_builtins(found))
-        return
+@shows(None, Namespaces.limits)
+def limits(found: LimitsView) -> None:
     output.print_table(
         ("key", "held", "by", "#waiting", "next"),
         [

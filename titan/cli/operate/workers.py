@@ -8,15 +8,16 @@ from typing import TYPE_CHECKING
 
 import click
 
+from titan.api.nouns.workers import Workers
 from titan.api.printed import as_printed
 from titan.api.workers import PoolView, WorkerView
-from titan.cli import ask, output, verbs
+from titan.cli import ask, output
+from titan.cli.derived import add_get, reports
 from titan.cli.groups import Group
-from titan.cli.options import client_options, reason_option, seconds_option
+from titan.cli.options import client_options
 from titan.cli.text import Styled
-from titan.cli.units import Duration
 from titan.errors import NotFound, TitanError, UserError
-from titan.limits import LAUNCHES_PER_COMMAND_MAX, WORKER_SHUTDOWN_TIMEOUT_S
+from titan.limits import LAUNCHES_PER_COMMAND_MAX
 from titan.spec.byte_sizes import format_mib
 from titan.spec.durations import in_words
 from titan.spec.gpu_shares import MILLI
@@ -40,22 +41,8 @@ def workers() -> None:
     """
 
 
-@workers.command("list")
-@client_options(json=True)
-def list_workers() -> None:
-    """List workers."""
-    show()
-
-
-def show() -> None:
-    """Print the workers."""
-
-    async def work(client: AsyncClient) -> tuple[list[WorkerView], FleetStatus | None]:
-        workers = await client.workers.list()
-        return workers, await _fleet(client) if workers else None
-
-    found, fleet = ask.run(work)
-    found = verbs.selected("workers list", found)
+async def _show(found: list[WorkerView], *, client: AsyncClient) -> None:
+    fleet = await _fleet(client) if found else None
     online = {worker.id for worker in found if worker.state == "online"}
     healths = fleet.workers if fleet is not None else ()
     resting = {one.worker: one.resting for one in healths if one.resting and one.worker in online}
@@ -115,6 +102,10 @@ def show() -> None:
         _show_cards(fleet, {one.id: one.name or one.id for one in found})
 
 
+reports(workers, Workers.list)(_show)
+add_get(workers, Workers.get, _show)
+
+
 def _resources(amounts: Mapping[str, int]) -> str:
     """As `--resource` takes them. A worker offers its GPUs both whole and in thousandths."""
     shown = {resource_name(name): quantity(n, name) for name, n in amounts.items() if name != MILLI}
@@ -160,12 +151,6 @@ def _show_cards(fleet: FleetStatus, names: Mapping[str, str]) -> None:
         output.print_table(("worker", "gpu", "#memory", "jobs"), rows, empty="")
 
 
-def _set_mode(wanted: str, mode: str, *, reason: str, timeout_s: float | None = None) -> WorkerView:
-    return ask.run(
-        lambda client: client.workers._set_mode(wanted, mode, timeout_s=timeout_s, reason=reason)
-    )
-
-
 def _called(worker: WorkerView) -> str:
     return f"worker {worker.id}{f' ({worker.name})' if worker.name else ''}"
 
@@ -179,17 +164,9 @@ def _away(worker: WorkerView, then: str) -> str:
     return ""
 
 
-@workers.command()
-@click.argument("worker", metavar="WORKER")
-@click.option("--timeout", "timeout_s", type=Duration(), metavar="DURATION",
-              help="Kill and reschedule jobs that are still running after this time.  "
-              "[default: no limit]")  # fmt: skip
-@reason_option()
-@client_options(json=True)
-def drain(*, worker: str, timeout_s: float | None, reason: str) -> None:
-    """Stop assigning jobs to a worker and shut it down when idle."""
-    found = _set_mode(worker, "draining", timeout_s=timeout_s, reason=reason)
-    limit = "" if timeout_s is None else f", for {in_words(round(timeout_s * 1000))} at most"
+@reports(workers, Workers.drain)
+async def drain(found: WorkerView, *, timeout: float | None, client: AsyncClient) -> None:
+    limit = "" if timeout is None else f", for {in_words(round(timeout * 1000))} at most"
     output.report(
         _away(found, "it drains and exits")
         or f"{_called(found)} is draining{limit}, and then exits; "
@@ -198,12 +175,12 @@ def drain(*, worker: str, timeout_s: float | None, reason: str) -> None:
         name=found.name,
         state=found.state,
     )
-    _warn_of_volumes(found)
+    await _warn_of_volumes(client, found)
 
 
-def _warn_of_volumes(worker: WorkerView) -> None:
+async def _warn_of_volumes(client: AsyncClient, worker: WorkerView) -> None:
     try:
-        volumes = ask.run(lambda client: client.volumes.list())
+        volumes = await client.volumes.list()
     except TitanError:  # the drain has begun, whether or not the caller may list them
         return
     if names := [one.name for one in volumes if one.worker == worker.id]:
@@ -214,22 +191,9 @@ def _warn_of_volumes(worker: WorkerView) -> None:
         )
 
 
-@workers.command()
-@click.argument("worker", metavar="WORKER")
-@click.option(
-    "--now", is_flag=True, help="Kill running jobs and reschedule them without using a retry."
-)
-@seconds_option("--timeout", "timeout_s", default=WORKER_SHUTDOWN_TIMEOUT_S,
-                about="How long running jobs have to finish.")  # fmt: skip
-@reason_option()
-@client_options(json=True)
-def shutdown(*, worker: str, now: bool, timeout_s: float, reason: str) -> None:
-    """Shut down a worker.
-
-    Drains the worker with a timeout, or stops it immediately with --now.
-    """
-    found = _set_mode(worker, "draining", timeout_s=0 if now else timeout_s, reason=reason)
-    when = "now" if now else f"within {in_words(round(timeout_s * 1000))}"
+@reports(workers, Workers.shutdown)
+def shutdown(found: WorkerView, *, now: bool, timeout: float) -> None:
+    when = "now" if now else f"within {in_words(round(timeout * 1000))}"
     output.report(
         _away(found, "its jobs are rescheduled, and it exits" if now else "it shuts down")
         or f"{_called(found)} is shutting down {when}",
@@ -239,13 +203,8 @@ def shutdown(*, worker: str, now: bool, timeout_s: float, reason: str) -> None:
     )
 
 
-@workers.command()
-@click.argument("worker", metavar="WORKER")
-@reason_option()
-@client_options()
-def cordon(*, worker: str, reason: str) -> None:
-    """Stop assigning jobs to a worker, but keep it running."""
-    found = _set_mode(worker, "cordoned", reason=reason)
+@reports(workers, Workers.cordon, json=False)
+def cordon(found: WorkerView) -> None:
     if away := _away(found, "it gets no new jobs"):
         output.say(f"{away}; it stays cordoned until: titan workers uncordon {found.id}")
         return
@@ -255,54 +214,26 @@ def cordon(*, worker: str, reason: str) -> None:
     )
 
 
-@workers.command()
-@click.argument("worker", metavar="WORKER")
-@client_options(json=True)
-def bar(*, worker: str) -> None:
-    """Revoke a worker's access immediately.
-
-    Applies even if its certificate is valid. Its jobs are rescheduled.
-    """
-    found = ask.run(lambda client: client.workers.bar(worker))
+@reports(workers, Workers.bar)
+def bar(found: str) -> None:
     text = f"revoked access for worker {found}; to undo: titan workers unbar {found}"
     output.report(text, id=found, barred=True)
 
 
-@workers.command()
-@click.argument("worker", metavar="WORKER")
-@client_options(json=True)
-def unbar(*, worker: str) -> None:
-    """Restore a barred worker's access.
-
-    You must then restart the worker.
-    """
-    found = ask.run(lambda client: client.workers.unbar(worker))
+@reports(workers, Workers.unbar)
+def unbar(found: str) -> None:
     output.report(
         f"worker {found} may connect again; start it on its machine", id=found, barred=False
     )
 
 
-@workers.command("confirm-off")
-@click.argument("worker", metavar="WORKER")
-@client_options(json=True)
-def confirm_off(*, worker: str) -> None:
-    """Confirm that an offline worker is not running.
-
-    Other services can then take the ports that it had routes to, deploys no longer wait for its jobs,
-    and the volumes of a restored cluster no longer wait for its report. If it is only cut off, its jobs
-    may reach the wrong service, a migration may run twice at once, and a volume may get two writers.
-    """
-    found = ask.run(lambda client: client.workers.confirm_off(worker))
+@reports(workers, Workers.confirm_off)
+def confirm_off(found: str) -> None:
     output.report(f"worker {found} counts as off: no port or deploy waits for it", id=found)
 
 
-@workers.command("uncordon")
-@click.argument("worker", metavar="WORKER")
-@reason_option()
-@client_options()
-def open_worker(*, worker: str, reason: str) -> None:
-    """Resume assigning jobs to a worker."""
-    found = _set_mode(worker, "open", reason=reason)
+@reports(workers, Workers.uncordon, json=False)
+def uncordon(found: WorkerView) -> None:
     output.say(_away(found, "it accepts jobs") or f"{_called(found)} is accepting jobs")
 
 

@@ -8,10 +8,12 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from titan.api.nouns.pipelines import Pipelines
 from titan.api.pauses import PauseView, how_to_end, pause_words
 from titan.api.pipelines import PipelineView, SubmitSaved
 from titan.api.printed import as_printed
-from titan.cli import ask, output, verbs
+from titan.cli import ask, output
+from titan.cli.derived import reports, shows
 from titan.cli.display.pauses import say_if_paused
 from titan.cli.groups import Group
 from titan.cli.options import (
@@ -158,7 +160,7 @@ def pause(ctx: click.Context, /, *, name: str, reason: str) -> None:
     Running jobs continue, but no new jobs start.
     """
     ask.run(lambda client: client.pipelines._need_pipeline(name))
-    ctx.invoke(pipelines.root.at("pause"), run="", pipeline=name, everything=False, reason=reason)
+    ctx.invoke(pipelines.root.at("pause"), pipeline=name, reason=reason)
 
 
 @pipelines.command()
@@ -169,19 +171,13 @@ def pause(ctx: click.Context, /, *, name: str, reason: str) -> None:
 def resume(ctx: click.Context, /, *, name: str, reason: str) -> None:
     """Resume the runs of a pipeline."""
     ask.run(lambda client: client.pipelines._need_pipeline(name))
-    ctx.invoke(pipelines.root.at("resume"), run="", pipeline=name, everything=False, reason=reason)
+    ctx.invoke(pipelines.root.at("resume"), pipeline=name, reason=reason)
 
 
-@pipelines.command("list")
-@client_options(json=True)
-def list_pipelines() -> None:
-    """List the saved pipelines."""
-    found = verbs.selected("pipelines list", ask.run(lambda client: client.pipelines.list()))
-    if output.wants_json():
-        output.print_json([as_printed(one) for one in found])
-        return
+@shows(pipelines, Pipelines.list)
+async def list_pipelines(found: list[PipelineView], *, client: AsyncClient) -> None:
     about = ("description",) * any(one.description for one in found)
-    paused = ask.run(_pauses)
+    paused = await _pauses(client)
     state = ("state",) * any(one.name in paused for one in found)
     output.print_table(
         ("name", *state, "#version", "#jobs", "saved", "by", "commit", "parameters", *about),
@@ -369,21 +365,10 @@ async def _warn_if_not_counted(client: AsyncClient, run: str) -> None:
             output.say(f"warning: run {run}: {why}; {effect}", err=True)
 
 
-@pipelines.command()
-@click.argument("name")
-@click.option("--version", type=click.IntRange(min=1), default=None, metavar="N",
-              help="Delete only this version.  [default: all versions]")  # fmt: skip
-@client_options(json=True)
-def delete(*, name: str, version: int | None) -> None:
-    """Delete a saved pipeline with all its versions, or one version.
-
-    Active runs continue. Its schedules and triggers stay, and fail until you save it again.
-    """
-
-    async def work(client: AsyncClient) -> tuple[int, dict[str, list[str]]]:
-        return await client.pipelines.delete(name, version), await _left_behind(client, name)
-
-    count, left = ask.run(among(name, _saved, work))
+@reports(pipelines, Pipelines.delete)
+async def delete(count: int, *, name: str, client: AsyncClient) -> None:
+    """Its schedules and triggers stay, and fail until you save it again."""
+    left = await _left_behind(client, name)
     text = f"deleted {output.counted(count, 'version')} of {name}"
     output.report(text, name=name, deleted=True, versions=count, **left)
     for noun, names in left.items():

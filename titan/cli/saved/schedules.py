@@ -15,10 +15,13 @@ import msgspec
 from click.core import ParameterSource
 
 from titan.api.attention import RESTORED_COPY, AttentionKind
+from titan.api.nouns.schedules import Schedules
 from titan.api.printed import as_printed
 from titan.api.schedules import ScheduleView
+from titan.api.tables import Dependent, ListDependents
 from titan.api.upcoming import fires_after_ms, scheduled
-from titan.cli import ask, output, verbs
+from titan.cli import ask, output
+from titan.cli.derived import add_plain_commands, reports
 from titan.cli.display.pauses import say_if_paused, say_if_pipeline_is_paused
 from titan.cli.groups import Group
 from titan.cli.operate.takeover import age_of
@@ -28,7 +31,6 @@ from titan.cli.options import (
     every_option,
     json_option,
     read_assignments,
-    reason_option,
 )
 from titan.cli.saved import whole_dates
 from titan.cli.saved.crontab import import_crontab
@@ -75,17 +77,10 @@ def schedules() -> None:
     """
 
 
-@schedules.command("list")
-@client_options(json=True)
-def list_schedules() -> None:
-    """List the schedules and when each fires next."""
-
-    async def work(client: AsyncClient) -> tuple[list[ScheduleView], dict[str, str], set[str]]:
-        found = await client.schedules.list()
-        return found, await orphans(client, found), await _held(client, found)
-
-    found, lost, held = ask.run(work)
-    found = verbs.selected("schedules list", found)
+@reports(schedules, Schedules.list)
+async def list_schedules(found: list[ScheduleView], *, client: AsyncClient) -> None:
+    """It shows when each fires next."""
+    lost, held = await orphans(client, found), await _held(client, found)
     if output.wants_json():
         output.print_json(
             [
@@ -156,18 +151,11 @@ def upcoming(spec: ScheduleSpec, *, after_ms: int, count: int) -> list[str]:
     return [calendar.local(at_ms) for at_ms in islice(calendar.firings(after_ms), count)]
 
 
-@schedules.command("get")
-@click.argument("name")
-@client_options(json=True)
-def show(*, name: str) -> None:
-    """Show a schedule's history and next ten run times."""
-
-    async def work(client: AsyncClient) -> tuple[ScheduleView, str, bool]:
-        one = await client.schedules.get(name)
-        problem = (await orphans(client, [one])).get(one.name, "")
-        return one, problem, bool(await _held(client, [one]))
-
-    one, problem, is_held = ask.run(among(name, _all, work))
+@reports(schedules, Schedules.get)
+async def show(one: ScheduleView, *, client: AsyncClient) -> None:
+    """It also shows the next ten run times."""
+    problem = (await orphans(client, [one])).get(one.name, "")
+    is_held = bool(await _held(client, [one]))
     if output.wants_json():
         output.print_json(_printed(one, problem, count=_UPCOMING, is_held=is_held))
         return
@@ -408,42 +396,21 @@ def _spec(**fields: Any) -> ScheduleSpec:
     return read_schedule(fields)
 
 
-@schedules.command()
-@click.argument("name")
-@reason_option()
-@client_options()
-def pause(*, name: str, reason: str) -> None:
-    """Pause a schedule."""
-
-    async def work(client: AsyncClient) -> bool:
-        return await client.schedules.pause(name, reason=reason)
-
+@reports(schedules, Schedules.pause, json=False)
+def pause(was_active: bool, /, *, name: str, reason: str) -> None:
     output.say(
         f"{name} is paused"
-        if ask.run(among(name, _all, work))
+        if was_active
         else f"{name} is already paused{'; the reason is not recorded' * bool(reason)}"
     )
 
 
-@schedules.command()
-@click.argument("name")
-@reason_option()
-@client_options()
-def resume(*, name: str, reason: str) -> None:
-    """Resume a schedule.
-
-    Its catchup policy determines which missed times run.
-    """
-
-    async def work(client: AsyncClient) -> tuple[bool, ScheduleView, bool]:
-        was_paused = await client.schedules.resume(name, reason=reason)
-        one = await client.schedules.get(name)
-        await say_if_pipeline_is_paused(client, one.pipeline)
-        return was_paused, one, bool(await _held(client, [one]))
-
-    was_paused, one, is_held = ask.run(among(name, _all, work))
+@reports(schedules, Schedules.resume, json=False)
+async def resume(was_paused: bool, /, *, name: str, client: AsyncClient) -> None:
+    one = await client.schedules.get(name)
+    await say_if_pipeline_is_paused(client, one.pipeline)
     output.say(f"{name} is resumed" if was_paused else f"{name} was not paused")
-    if is_held:
+    if await _held(client, [one]):
         output.say(_HELD)
         return
     for at in upcoming(one.spec, after_ms=_now_ms(), count=1):
@@ -657,28 +624,14 @@ async def _backfill_dates(
 async def _report_preview(
     client: AsyncClient, text: str, *, pipeline: str, days: Iterable[str], **facts: object
 ) -> None:
-    found = await client.tables._dependents(pipeline, tuple(days))
+    found = await client._session.read(
+        ListDependents(pipeline=pipeline, dates=tuple(days)), list[Dependent]
+    )
     lines = [text, *(f"would then run {dependent.words}" for dependent in found)]
     output.report("\n".join(lines), **facts, dependents=[as_printed(row) for row in found])
 
 
-@schedules.command()
-@click.argument("name")
-@client_options(json=True)
-def delete(*, name: str) -> None:
-    """Delete a schedule.
-
-    Active runs continue.
-    """
-
-    async def work(client: AsyncClient) -> bool:
-        return await client.schedules.delete(name)
-
-    existed = ask.run(work)
-    text = f"{name} is deleted" if existed else f"there is no schedule {name}; nothing was deleted"
-    output.report(text, name=name, deleted=existed)
-
-
+add_plain_commands(schedules, Schedules)
 schedules.add_command(import_crontab)
 
 

@@ -6,11 +6,11 @@ from collections.abc import Iterable
 
 import click
 
-from titan.api.printed import as_printed
-from titan.api.tables import DATE_STATES, TableDetail, TableRun, ranges_in
-from titan.cli import ask, output, verbs
+from titan.api.nouns.tables import Tables
+from titan.api.tables import DATE_STATES, TableDetail, TableRun, TableView, ranges_in
+from titan.cli import output
+from titan.cli.derived import reports, shows
 from titan.cli.groups import Group
-from titan.cli.options import client_options
 
 
 @click.group(cls=Group)
@@ -26,18 +26,11 @@ def tables() -> None:
     """
 
 
-@tables.command("list")
-@client_options(json=True)
-def list_tables() -> None:
-    """List tables with their latest good date.
-
-    The other columns count dates: those without a run, those that wait for an input, those that
-    failed, those whose inputs have changed, and those that older code made.
+@shows(tables, Tables.list)
+def list_tables(found: list[TableView]) -> None:
+    """The columns after the latest good date count dates: those without a run, those that wait for an
+    input, those that failed, those whose inputs have changed, and those that older code made.
     """
-    found = ask.run(lambda client: client.tables.list(**verbs.filters()))
-    if output.wants_json():
-        output.print_json([as_printed(table) for table in found])
-        return
     counted = "missing", "waiting", "failed", "outdated"
     output.print_table(
         ("table", "state", "latest good", *counted, "older code", "producer"),
@@ -57,58 +50,18 @@ def list_tables() -> None:
     )
 
 
-@tables.command()
-@click.argument("name")
-@click.option("--date", default=None, metavar="DATE",
-              help="Show the runs, inputs and dependents of this date.")  # fmt: skip
-@client_options(json=True)
-def get(*, name: str, date: str | None) -> None:
-    """Show a table's dates and lineage.
-
-    NAME is NAMESPACE/TABLE for a table that another namespace shares.
-    """
-    table = ask.run(lambda client: client.tables.get(name, date=date))
-    if output.wants_json():
-        output.print_json(as_printed(table))
-    elif table.date:
-        _print_date(table)
-    else:
-        _print_table(table)
+@shows(tables, Tables.get)
+def get(table: TableDetail) -> None:
+    (_print_date if table.date else _print_table)(table)
 
 
-_with = click.option("--with", "with_", required=True, metavar="NAMESPACE",
-                     help="The namespace whose pipelines read the table.")  # fmt: skip
+def _print_shares(namespaces: list[str], *, name: str) -> None:
+    text = f"{name} is shared with {', '.join(namespaces) or 'no other namespace'}"
+    output.report(text, name=name, shared_with=namespaces)
 
 
-@tables.command()
-@click.argument("name")
-@_with
-@client_options(json=True)
-def share(*, name: str, with_: str) -> None:
-    """Let another namespace wait for a table.
-
-    Its pipelines name it as {table: NAMESPACE/TABLE}, and learn only its states and dates.
-    """
-    _print_shares(name, ask.run(lambda client: client.tables.share(name, with_=with_)))
-
-
-@tables.command()
-@click.argument("name")
-@_with
-@client_options(json=True)
-def unshare(*, name: str, with_: str) -> None:
-    """Stop sharing a table with a namespace.
-
-    Its runs wait until you share the table again, and then catch up.
-    """
-    _print_shares(name, ask.run(lambda client: client.tables.unshare(name, with_=with_)))
-
-
-def _print_shares(name: str, namespaces: list[str]) -> None:
-    if output.wants_json():
-        output.print_json({"name": name, "shared_with": namespaces})
-    else:
-        output.say(f"{name} is shared with {', '.join(namespaces) or 'no other namespace'}")
+reports(tables, Tables.share)(_print_shares)
+reports(tables, Tables.unshare)(_print_shares)
 
 
 def _print_table(table: TableDetail) -> None:

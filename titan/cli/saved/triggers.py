@@ -7,22 +7,19 @@ from typing import TYPE_CHECKING, BinaryIO
 import click
 from msgspec.structs import replace
 
+from titan.api.nouns.triggers import Triggers
+from titan.api.operations.lists import equal, matching
 from titan.api.printed import as_printed
 from titan.api.triggers import EventView, TrialView, TriggerView
-from titan.cli import ask, output, verbs
+from titan.cli import ask, output
+from titan.cli.derived import VerbCall, add_plain_commands, print_view, shows, takes
 from titan.cli.groups import Group
-from titan.cli.options import client_options, reason_option
 from titan.cli.saved.orphans import orphans
-from titan.cli.targets import among
 from titan.files.text_files import read_stream
 from titan.spec.triggers import STARTED, in_words
 
 if TYPE_CHECKING:
     from titan.sdk import AsyncClient
-
-
-async def _all(client: AsyncClient) -> list[TriggerView]:
-    return await client.triggers.list()
 
 
 async def _addresses(client: AsyncClient) -> str:
@@ -46,24 +43,23 @@ def triggers() -> None:
     """
 
 
-@triggers.command("list")
-@click.argument("pipeline", default="")
-@client_options(json=True)
-def list_triggers(*, pipeline: str) -> None:
-    """List triggers with their sources and latest events."""
+@takes(triggers, Triggers.list)
+@click.option("--pipeline", "of_pipeline", metavar="NAME", help="Only those of this pipeline.")
+def list_triggers(call: VerbCall[list[TriggerView]], *, of_pipeline: str | None) -> None:
+    async def work(client: AsyncClient) -> None:
+        found = await call.run(client, pipeline=call["pipeline"] or of_pipeline or "")
+        await _print_list(matching(found, equal("pipeline", of_pipeline or "")), client=client)
 
-    async def work(client: AsyncClient) -> tuple[list[TriggerView], str]:
-        found = await client.triggers.list(pipeline)
-        lost = await orphans(client, found)
-        found = [replace(one, problem=lost.get(one.name, one.problem)) for one in found]
-        is_called = not output.wants_json() and any(one.path for one in found)
-        return found, await _addresses(client) if is_called else ""
+    ask.run(work)
 
-    found, address = ask.run(work)
-    found = verbs.selected("triggers list", found)
+
+async def _print_list(found: list[TriggerView], *, client: AsyncClient) -> None:
+    lost = await orphans(client, found)
+    found = [replace(one, problem=lost.get(one.name, one.problem)) for one in found]
     if output.wants_json():
-        output.print_json([as_printed(one) for one in found])
+        print_view(found)
         return
+    address = await _addresses(client) if any(one.path for one in found) else ""
     output.print_table(
         ("name", "on", "address", "last event", "result", "problem", "owner"),
         [
@@ -90,23 +86,11 @@ def _led_to(event: EventView) -> str:
     return event.run or f"{event.outcome}: {event.why}"
 
 
-@triggers.command("get")
-@click.argument("name")
-@client_options(json=True)
-def show(*, name: str) -> None:
-    """Show a trigger's recent events and their results."""
-
-    async def work(client: AsyncClient) -> tuple[TriggerView, str]:
-        found = await client.triggers.get(name)
-        return found, await _addresses(client) if found.path and not output.wants_json() else ""
-
-    one, address = ask.run(among(name, _all, work))
-    if output.wants_json():
-        output.print_json(as_printed(one))
-        return
+@shows(triggers, Triggers.get)
+async def show(one: TriggerView, *, client: AsyncClient) -> None:
     output.say(f"{one.name}: pipeline {one.pipeline}, on {in_words(one.spec)}")
     if one.path:
-        output.say(f"address {address}{one.path}")
+        output.say(f"address {await _addresses(client)}{one.path}")
     if one.spec.when:
         output.say(f"when {one.spec.when}")
     for key, value in one.spec.parameters.items():
@@ -136,28 +120,12 @@ def show(*, name: str) -> None:
     )
 
 
-@triggers.command("test")
-@click.argument("name")
+@takes(triggers, Triggers.test)
 @click.option("--event", "file", type=click.File("rb"), required=True, metavar="FILE",
               help="A JSON file with the event; - for stdin.")  # fmt: skip
-@click.option(
-    "--event-type",
-    "kind",
-    default="",
-    help="The sender's event type, such as push or payment_intent.succeeded.",
-)
-@client_options(json=True)
-def try_trigger(*, name: str, file: BinaryIO, kind: str) -> None:
-    """Test an event against a trigger without starting a run.
-
-    Exits with 1 if the event would not start a run. A paused trigger is tested as if resumed.
-    """
-    event = read_stream(file).encode()
-
-    async def work(client: AsyncClient) -> TrialView:
-        return await client.triggers.test(name, event, event_type=kind)
-
-    found = ask.run(among(name, _all, work))
+def try_trigger(call: VerbCall[TrialView], *, file: BinaryIO) -> None:
+    """Exits with 1 if the event would not start a run."""
+    found = call(event=read_stream(file).encode())
     if output.wants_json():
         output.print_json(as_printed(found))
     elif found.outcome == STARTED:
@@ -172,49 +140,4 @@ def try_trigger(*, name: str, file: BinaryIO, kind: str) -> None:
         raise click.exceptions.Exit(1)
 
 
-@triggers.command()
-@click.argument("name")
-@reason_option()
-@client_options()
-def pause(*, name: str, reason: str) -> None:
-    """Pause a trigger.
-
-    Events that occur while it is paused do not start runs.
-    """
-
-    async def work(client: AsyncClient) -> bool:
-        return await client.triggers.pause(name, reason=reason)
-
-    done = ask.run(among(name, _all, work))
-    output.say(f"{name} is paused" if done else f"{name} is already paused")
-
-
-@triggers.command()
-@click.argument("name")
-@reason_option()
-@client_options()
-def resume(*, name: str, reason: str) -> None:
-    """Resume a trigger for new events."""
-
-    async def work(client: AsyncClient) -> bool:
-        return await client.triggers.resume(name, reason=reason)
-
-    done = ask.run(among(name, _all, work))
-    output.say(f"{name} is resumed" if done else f"{name} was not paused")
-
-
-@triggers.command()
-@click.argument("name")
-@client_options(json=True)
-def delete(*, name: str) -> None:
-    """Delete a trigger.
-
-    Active runs continue.
-    """
-
-    async def work(client: AsyncClient) -> bool:
-        return await client.triggers.delete(name)
-
-    existed = ask.run(work)
-    text = f"{name} is deleted" if existed else f"trigger {name} not found"
-    output.report(text, name=name, deleted=existed)
+add_plain_commands(triggers, Triggers)

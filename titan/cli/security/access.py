@@ -13,8 +13,10 @@ from typing import TYPE_CHECKING, BinaryIO
 import click
 import msgspec
 
-from titan.api.security import JoinTokenView, ListOwned, OwnedView
+from titan.api.nouns.users import Users
+from titan.api.security import AccessTokenView, JoinTokenView, ListOwned, OwnedView
 from titan.cli import ask, output, verbs
+from titan.cli.derived import VerbCall, add_get, add_plain_commands, reports, shows, takes
 from titan.cli.groups import Group
 from titan.cli.options import Decorator, client_options, json_option
 from titan.cli.units import Duration
@@ -23,6 +25,7 @@ from titan.files.data_folders import CREDENTIALS
 from titan.files.text_files import read_stream
 from titan.limits import LIST_PAGE_MAX
 from titan.sdk.access import JOINERS
+from titan.sdk.nouns.tokens import Tokens
 from titan.sdk.transport.discovery import first_masters
 from titan.security.install_line import install_line
 from titan.spec.durations import in_words
@@ -64,14 +67,8 @@ def users() -> None:
     """
 
 
-@users.command("list")
-@client_options(namespace=False, json=True)
-def list_users() -> None:
-    """List the users."""
-    found = verbs.selected("users list", ask.run(_trust).users)
-    if output.wants_json():
-        output.print_json(found)
-        return
+@shows(users, Users.list, get=Users.get, namespace=False)
+def list_users(found: list[UserView]) -> None:
     output.print_table(
         ("name", "role", "approver roles", "login method", "since", "scopes", "namespaces"),
         [
@@ -180,15 +177,6 @@ def set_user(
     invite = f"for a new login: titan users invite {shlex.quote(name)}"
     parts += [f"logs in by {_logins(one)}" if _logins(one) else invite]
     output.say("; ".join(parts))
-
-
-@users.command("logout")
-@click.argument("name")
-@client_options(namespace=False)
-def sign_out(*, name: str) -> None:
-    """End a user's dashboard sessions and password logins. `revoke` also ends other certificates."""
-    ask.run(lambda client: client.users.logout(name))
-    output.say(f"{name} is signed out")
 
 
 @users.command()
@@ -301,16 +289,6 @@ def revoke_logins(*, name: str) -> None:
     output.say(f"their password and access tokens still work: titan users owned {name}")
 
 
-_to_option = click.option(
-    "--new-owner",
-    "to",
-    default="",
-    metavar="USER",
-    help="The new owner of schedules, triggers and live runs.",
-)
-_pause_option = click.option("--pause", is_flag=True, help="Pause the schedules and triggers.")
-
-
 @click.command()
 @click.argument("name")
 @client_options(namespace=False, json=True)
@@ -325,39 +303,26 @@ def owned(*, name: str) -> None:
         _show(found)
 
 
-@click.command("hand-over")
-@click.argument("name")
-@_to_option
-@_pause_option
-@client_options(namespace=False, json=True)
-def hand_over(*, name: str, to: str, pause: bool) -> None:
-    """Transfer or pause the work of a current or removed user."""
+@takes(users, Users.hand_over, namespace=False)
+def hand_over(call: VerbCall[None]) -> None:
+    name, to, pause = call["name"], call["new_owner"], call["pause"]
     if not to and not pause:
         raise click.UsageError("specify --new-owner USER, --pause or both")
     work = _work(_list_owned(name))
     if not work:
         raise NotFound(f"{name} owns no schedules, triggers or live runs")
-    ask.run(lambda client: client.users.hand_over(name, new_owner=to, pause=pause))
+    call()
     if output.wants_json():
         output.print_json({"work": work, "new_owner": to, "paused": pause})
     else:
         _report(work, to=to, pause=pause)
 
 
-@click.command("delete")
-@click.argument("name")
-@_to_option
-@_pause_option
-@click.option("--keep-token", "kept", multiple=True, metavar="ID",
-              help="Keep a token that they issued for another user; may be repeated.")  # fmt: skip
-@client_options(namespace=False)
-def remove(*, name: str, to: str, pause: bool, kept: tuple[str, ...]) -> None:
-    """Delete a user, and revoke their logins and all tokens that they hold or issued.
-
-    Their schedules and triggers keep firing unless you pause them.
-    """
+@takes(users, Users.delete, json=False, namespace=False)
+def remove(call: VerbCall[None]) -> None:
+    name, to, pause, kept = call["name"], call["new_owner"], call["pause"], call["keep_tokens"]
     found = _list_owned(name)
-    ask.run(lambda client: client.users.delete(name, new_owner=to, pause=pause, keep_tokens=kept))
+    call()
     output.say(f"user {name} is deleted")
     for one in found:
         if one.kind == "token":
@@ -403,8 +368,7 @@ def _report(work: list[OwnedView], *, to: str, pause: bool) -> None:
 
 
 users.add_command(owned)
-users.add_command(hand_over)
-users.add_command(remove, "delete")
+add_plain_commands(users, Users, namespace=False)
 
 
 @click.group(cls=Group)
@@ -420,11 +384,7 @@ def tokens() -> None:
     """
 
 
-@tokens.command("list")
-@client_options(namespace=False, json=True)
-def list_tokens() -> None:
-    """List the tokens."""
-    found = verbs.selected("tokens list", ask.run(lambda client: client.tokens.list()))
+def _show_tokens(found: list[JoinTokenView | AccessTokenView]) -> None:
     joins = [one for one in found if isinstance(one, JoinTokenView)]
     access = [one for one in found if not isinstance(one, JoinTokenView)]
     if output.wants_json():
@@ -563,3 +523,7 @@ def revoke(*, token_id: str) -> None:
 
     ask.run(work)
     output.say(f"revoked token {token_id}")
+
+
+reports(tokens, Tokens.list, namespace=False)(_show_tokens)
+add_get(tokens, Tokens.get, _show_tokens, namespace=False)

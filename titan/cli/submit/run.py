@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 from msgspec.structs import replace
 
+from titan.api.operations.names import resolve_run
 from titan.cli import ask, output
 from titan.cli.options import (
     Decorator,
@@ -48,7 +49,6 @@ from titan.cli.text import Styled
 from titan.errors import InvalidSpec, TitanError, Unavailable, UserError
 from titan.ids import JobId
 from titan.sdk.handles import AsyncRunHandle
-from titan.sdk.names import resolve_run
 from titan.sdk.transport.discovery import chosen_masters, first_masters
 from titan.spec.model import Scalar
 

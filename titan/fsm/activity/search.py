@@ -16,7 +16,7 @@ from titan.fsm.jobs.reasons import Reasons
 from titan.fsm.rules.origin import started_as, wanted_parameters
 from titan.fsm.rules.pauses import is_in_state
 from titan.fsm.state.model import Job, Run, State
-from titan.ids import JobId, strip_v1_prefix
+from titan.ids import JobId
 from titan.limits import (
     NAME_CANDIDATES_MAX,
     SEARCH_JOBS_MAX,
@@ -116,8 +116,7 @@ class NamesScan(Scan[MatchName, NameMatches]):
         self._text = query.text
         self._by_id: list[Candidate] = []
         self._by_name: list[Candidate] = []
-        names = query.text, strip_v1_prefix(query.text)
-        self._by_job: dict[JobId, list[Candidate]] = {JobId(name): [] for name in names}
+        self._by_job: list[Candidate] = []
 
     def add(self, runs: Iterable[Run]) -> None:
         """Keep the newest candidates of each kind."""
@@ -126,16 +125,14 @@ class NamesScan(Scan[MatchName, NameMatches]):
                 self._by_id.append(_of_run(run))
             if run.name == self._text:
                 self._by_name.append(_of_run(run))
-            for job, candidates in self._by_job.items():
-                if job in run.jobs:
-                    candidates.append(_of_job(run, job))
-        for candidates in (self._by_id, self._by_name, *self._by_job.values()):
+            if self._text in run.jobs:
+                self._by_job.append(_of_job(run, JobId(self._text)))
+        for candidates in (self._by_id, self._by_name, self._by_job):
             candidates[:] = _bounded(candidates)
 
     def answer(self, _state: State) -> NameMatches:
         """Return the candidates. A job's exact name hides those that match without the prefix."""
-        by_job = next((found for found in self._by_job.values() if found), [])
-        return NameMatches(by_id=self._by_id, by_pipeline=self._by_name, by_job=by_job)
+        return NameMatches(by_id=self._by_id, by_pipeline=self._by_name, by_job=self._by_job)
 
 
 def _of_run(run: Run) -> Candidate:

@@ -9,7 +9,7 @@ from titan.errors import NotFound
 from titan.fsm.jobs.foreach import instances
 from titan.fsm.state.model import State
 from titan.fsm.state.records import ArtifactKey
-from titan.ids import JobId, strip_v1_prefix
+from titan.ids import JobId
 from titan.limits import LIST_PAGE_MAX
 
 
@@ -46,7 +46,7 @@ def get_outputs(state: State, query: GetOutputs) -> list[OutputsView]:
         raise NotFound(f"run {query.run} not found")
     manifests = state.artifacts.get(query.run, {})
     if query.job:
-        job = JobId(query.job if query.job in run.jobs else strip_v1_prefix(query.job))
+        job = JobId(query.job)
         if job not in run.jobs:
             raise NotFound(f"run {query.run} has no job '{query.job}'")
         those = instances(run, job) if query.instances else []

@@ -148,7 +148,7 @@ from titan.fsm.triggers.views import get_trigger, list_triggers, try_trigger, tr
 from titan.fsm.volumes.views import list_volumes
 from titan.fsm.workers import lost_after
 from titan.fsm.workers.pool_views import pool_view
-from titan.ids import JobId, RunId, strip_v1_prefix
+from titan.ids import JobId, RunId
 from titan.limits import LIST_PAGE_MAX, RESULTS_PAGE_BYTES
 from titan.spec.labels import has_labels
 from titan.spec.model import JobSpec
@@ -339,7 +339,7 @@ def _run(state: State, run_id: str) -> Run:
 
 
 def _job(run: Run, job_id: str) -> Job:
-    job = run.jobs.get(JobId(job_id)) or run.jobs.get(JobId(strip_v1_prefix(job_id)))
+    job = run.jobs.get(JobId(job_id))
     if job is None:
         raise NotFound(f"run {run.id} has no job '{job_id}'")
     return job
@@ -422,11 +422,9 @@ def _newest(state: State, run_id: str, job_id: str) -> tuple[Run, Job]:
     if run_id:
         run = _run(state, run_id)
         return run, _job(run, job_id)
-    for name in dict.fromkeys((job_id, strip_v1_prefix(job_id))):
-        for run in reversed(state.runs.values()):
-            job = run.jobs.get(JobId(name))
-            if job is not None:
-                return run, job
+    for run in reversed(state.runs.values()):
+        if (job := run.jobs.get(JobId(job_id))) is not None:
+            return run, job
     raise NotFound(f"no run has a job '{job_id}'")
 
 

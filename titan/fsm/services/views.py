@@ -32,7 +32,7 @@ from titan.fsm.services.history import revision_of
 from titan.fsm.state.model import Job, Run, State, Worker
 from titan.fsm.state.records import STARTING, Service
 from titan.fsm.volumes.placement import STOPPED
-from titan.ids import JobId, RunId, strip_v1_prefix
+from titan.ids import JobId, RunId
 from titan.limits import LIST_PAGE_MAX
 from titan.spec.volumes import persistent
 
@@ -150,17 +150,11 @@ def _live(state: State, run_id: str) -> Iterator[tuple[Run, Job]]:
 
 def get_service(state: State, query: GetService) -> ServiceView:
     """The service of a name."""
-    for name in dict.fromkeys((query.name, strip_v1_prefix(query.name))):
-        found = find_service(state, JobId(name))
-        if found is not None:
-            run, job = found
-            replicas = (
-                one for each in versions(state, run, job.id) for one in live_replicas(each, job.id)
-            )
-            return service_view(
-                state, *next((one[:2] for one in replicas if one.is_serving), found)
-            )
-    raise NotFound(f"service '{query.name}' is not running")
+    if (found := find_service(state, JobId(query.name))) is None:
+        raise NotFound(f"service '{query.name}' is not running")
+    run, job = found
+    replicas = (one for each in versions(state, run, job.id) for one in live_replicas(each, job.id))
+    return service_view(state, *next((one[:2] for one in replicas if one.is_serving), found))
 
 
 def get_service_status(state: State, query: GetServiceStatus) -> ServiceStatus:

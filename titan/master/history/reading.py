@@ -76,7 +76,7 @@ from titan.fsm.state.lookups import joined
 from titan.fsm.state.model import Run, State
 from titan.fsm.state.packed import whole_runs
 from titan.fsm.triggers.views import known_trigger, trial_verdict, try_trigger
-from titan.ids import DEFAULT_NAMESPACE, Digest, JobId, RunId, strip_v1_prefix
+from titan.ids import DEFAULT_NAMESPACE, Digest, JobId, RunId
 from titan.master.history import audit, deleted, index, repair_batches
 from titan.master.history.failed_inputs import Advice, advice_for
 from titan.master.history.index import Found, Index, Key, Where
@@ -748,12 +748,8 @@ class Reading:
         return await self._scan(query)
 
     async def _job(self, query: GetJob | GetOutput) -> Any:
-        def with_job(_state: State, runs: list[Run], *, name: str) -> list[Run]:
-            return [run for run in runs if name in run.jobs]
-
-        for name in dict.fromkeys((query.job, strip_v1_prefix(query.job))):
-            if runs := await self._search_memory(partial(with_job, name=name), enough=1):
-                return self.read(replace(query, run=runs[0].id))
+        if runs := await self._search_memory(_where(lambda run: query.job in run.jobs), enough=1):
+            return self.read(replace(query, run=runs[0].id))
         hint = "archived runs are not searched; name the run" * self.has_archive
         raise NotFound(f"no run has a job '{query.job}'", hint=hint)
 

@@ -14,6 +14,7 @@ from typing import Annotated, Final
 import msgspec
 from aiohttp import web
 
+from titan.api.operations.declarations import Changed
 from titan.api.rules import Can
 from titan.api.security import AccessTokenView, AddAccessToken, GetTrust, RevokeAccessToken, SetUser
 from titan.api.sign_in import Me
@@ -24,7 +25,6 @@ from titan.master.access.identities import SignIn
 from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint, Page
 from titan.master.http.signing_in import with_session
-from titan.master.http.users import UserChange
 from titan.master.trust.logins import need_sign_ins
 from titan.security import passwords
 from titan.security.tokens import ACCESS, Token
@@ -113,15 +113,15 @@ async def create_token(api: Api, call: Call) -> CreatedToken:
     return CreatedToken(done.index, str(token))
 
 
-async def revoke_token(api: Api, call: Call) -> UserChange:
+async def revoke_token(api: Api, call: Call) -> Changed:
     """A token that does not exist counts as revoked, so that a repeat succeeds."""
     await _own_user(api)
     if (known := api.state.trust.access.get(call.path["token"])) is None:
-        return UserChange(api.state.index)
+        return Changed(api.state.index)
     if known.owner != api.caller.name:
         raise NotFound(f"you have no token {call.path['token']}")
     command = RevokeAccessToken(id=call.path["token"])
-    return UserChange((await need_sign_ins(api.sign_ins).apply(command, who=api.who)).index)
+    return Changed((await need_sign_ins(api.sign_ins).apply(command, who=api.who)).index)
 
 
 _OWN: Final = "/api/v1/account"
@@ -133,5 +133,5 @@ ENDPOINTS: Final = (
     Endpoint("POST", f"{_OWN}/tokens", Can.VIEW, create_token, "Create an access token for yourself",
              CreatedToken, body=NewToken, role_in="any"),
     Endpoint("DELETE", f"{_OWN}/tokens/{{token}}", Can.VIEW, revoke_token,
-             "Revoke one of your access tokens", UserChange, role_in="any"),
+             "Revoke one of your access tokens", Changed, role_in="any"),
 )  # fmt: skip

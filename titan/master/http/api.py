@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hashlib
-from collections.abc import Awaitable, Callable, Hashable, Mapping
+from collections.abc import Awaitable, Callable, Hashable
 from copy import copy
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
@@ -23,7 +23,6 @@ from aiohttp import web
 from titan.api.base import ClientCommand, Query
 from titan.api.commands import VERSION, encode_command
 from titan.api.namespaces import NamespaceView
-from titan.api.operations import Operations
 from titan.api.paging import Part, first_part, page_size
 from titan.api.usage import GetUsage, UsageReport
 from titan.errors import TimedOut, TitanError, UserError
@@ -31,7 +30,7 @@ from titan.fsm.kernel.outcomes import Outcome
 from titan.fsm.kernel.request_dedup import decode_outcome
 from titan.fsm.queries.views import read, read_part
 from titan.fsm.state.model import State
-from titan.ids import DEFAULT_NAMESPACE, JobId, RunId, strip_v1_prefix
+from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import EDITED_PROJECTS_MAX, HTTP_PAGE_BYTES_MAX
 from titan.master.access import namespaces
 from titan.master.access.gateway import Gateway
@@ -141,19 +140,16 @@ class Api:
         """Whether the caller has every right in every namespace, as all have in an open cluster."""
         return ADMIN in self._by.rights
 
-    def operations(self, *, key: str, by: str = "") -> Operations[Done]:
-        """Return the caller's operations, for one write under this idempotency key."""
-        return Operations(lambda command: self.write(command, key=key), by=by)
-
     def enter(self, *, run: str) -> Principal:
         """Who asks, with the rights in the namespace. Raises as `namespaces.enter`."""
         return namespaces.enter(self._replica.state, self._by, self.namespace, run=run)
 
     def admitted(self, message: _Request) -> _Request:
         """A request for the gateway, in the namespace. Raises unless the caller may ask so."""
-        return cast("_Request", self.gateway.admit(self._scoped(message), self._by))
+        return cast("_Request", self.gateway.admit(self.scoped(message), self._by))
 
-    def _scoped(self, message: _Request) -> _Request:
+    def scoped(self, message: _Request) -> _Request:
+        """The request in this namespace."""
         if self.namespace == DEFAULT_NAMESPACE or not isinstance(message, Scoped):
             return message
         return msgspec.structs.replace(message, namespace=self.namespace)
@@ -224,19 +220,13 @@ class Api:
         except (TimeoutError, TitanError):
             pass  # asked again, by a page or by the server's side task
 
-    def job_named(self, call_path: Mapping[str, str]) -> tuple[RunId, JobId]:
-        """The run and the job of a path. `DAG-x` is the job of that name, else `x`, as Titan v1 said it."""
-        run, name = RunId(call_path["run"]), JobId(call_path["job"])
-        is_exact = self.state.job(run, name) is not None
-        return run, name if is_exact else JobId(strip_v1_prefix(name))
-
     def read(self, query: Query) -> Any:
         """The view that the query names, from this master's own state. Raises `NotFound`."""
         return self.history.read(query)
 
     async def read_at_leader(self, query: Query, answer: type[_Answer]) -> _Answer:
         """For a query that needs what only the leader knows."""
-        asked = self._scoped(Read(query=msgspec.msgpack.encode(query), knows=VERSION))
+        asked = self.scoped(Read(query=msgspec.msgpack.encode(query), knows=VERSION))
         done = await self.gateway.ask(asked, ReadDone, by=self._by)
         return msgspec.msgpack.decode(done.value, type=answer)
 
@@ -300,8 +290,12 @@ class Api:
         key = f"{key}/{self._what}" if part else key
         return client_of(qualified(self.namespace, key), of=self._by.name)
 
-    async def change_secrets(self, message: PutSecret | RotateSecrets, *, key: str = "") -> Done:
-        """Have the leader do it. Raises as `write`."""
+    async def commit(
+        self, message: ClientCommand | PutSecret | RotateSecrets, *, key: str = ""
+    ) -> Done:
+        """As `write`, also for a change of secrets, whose command the leader makes."""
+        if isinstance(message, ClientCommand):
+            return await self.write(message, key=key)
         if key:
             client = self._client(key, part=0)
             message = msgspec.structs.replace(message, client=client, request=self._what)
@@ -333,7 +327,7 @@ class Api:
             trace=self._trace,
         )
         async with asyncio.timeout(WRITE_TIMEOUT_S):
-            done = await self.gateway.ask(self._scoped(message), WriteDone, by=self._by)
+            done = await self.gateway.ask(self.scoped(message), WriteDone, by=self._by)
         return await self._seen(done)
 
     async def _seen(self, done: WriteDone) -> Done:

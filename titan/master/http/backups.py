@@ -7,17 +7,13 @@ from typing import Final
 import msgspec
 
 from titan.api.backups import (
-    BackupPlanView,
-    DropBackups,
-    ListBackupPlans,
     PlanBackups,
     SetRecoveryKey,
 )
 from titan.api.rules import Can
 from titan.errors import UserError
 from titan.master.http.api import Api
-from titan.master.http.derived import reads, writes
-from titan.master.http.endpoint import Call, Endpoint, Page, ReadQuery
+from titan.master.http.endpoint import Call, Endpoint
 from titan.security import recovery
 from titan.spec.backups import why_not, why_not_times
 from titan.wire.messages import CheckKeyring, KeyringChecked, KeyringStatus
@@ -36,12 +32,6 @@ class NewBackups(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     keep: int = 0
     options: dict[str, str] = {}
     adopt: bool = False
-
-
-class Place(msgspec.Struct, frozen=True):
-    """A backup destination."""
-
-    to: str
 
 
 class BackupsChange(msgspec.Struct, frozen=True):
@@ -85,11 +75,8 @@ async def set_recovery_key(api: Api, call: Call) -> BackupsChange:
 
 _PATH: Final = "/api/v1/cluster/backups"
 ENDPOINTS: Final = (
-    reads(_PATH, ListBackupPlans, "List backup plans", Page[BackupPlanView], ReadQuery),
     Endpoint("PUT", _PATH, Can.MANAGE_MASTERS, plan_backups, "Set a backup plan", BackupsChange,
              body=NewBackups),
-    writes("DELETE", _PATH, DropBackups, "Delete a backup plan", BackupsChange, query=Place,
-           result=lambda done: BackupsChange(done.index, "dropped")),
     Endpoint("GET", "/api/v1/cluster/keyring", Can.VIEW, check_keyring, "Check the key ring",
              KeyringStatus),
     Endpoint("PUT", "/api/v1/cluster/recovery-key", Can.MANAGE_MASTERS, set_recovery_key,

@@ -4,31 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Awaitable
 from itertools import count
-from typing import Annotated, Final
+from typing import Annotated, Any, Final, cast
 
 import msgspec
 
-from titan.api.base import ClientCommand
-from titan.api.mutations import CountDead, DeadView, ListDead, MutateRun
-from titan.api.operations import Operations
+from titan.api.mutations import CountDead, ListDead, MutateRun
+from titan.api.nouns.dlq import Dlq
+from titan.api.nouns.reruns import RerunOptions
+from titan.api.repairs import RepairRun
 from titan.api.rules import Can
 from titan.ids import JobId, RunId
 from titan.limits import LIST_PAGE_MAX, REPAIR_PAGE_RUNS, REPAIR_WRITES_AT_ONCE
 from titan.master.http.api import Api, Done
-from titan.master.http.endpoint import Call, Endpoint, Page
-
-
-class DeadQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """Dead letter filters; `after` is the cursor."""
-
-    limit: int = 100
-    after: str = ""
-    run: str = ""
-    name: str = ""
-    since_ms: int = 0
-    reason: str = ""
-    text: str = ""
-    consistent: bool = False
+from titan.master.http.caller import HttpCaller
+from titan.master.http.endpoint import Call, Endpoint
 
 
 class DeadCountQuery(msgspec.Struct, frozen=True, kw_only=True):
@@ -58,6 +47,7 @@ class Letter(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 class Which(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The dead letters to replay, by default all. `letters` selects specific ones. `dry_run` only
     lists those that match the filters in `batches`; sending each as `letters` replays them once.
+    The other options are those of a repair.
     """
 
     run: str = ""
@@ -67,6 +57,12 @@ class Which(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     text: str = ""
     letters: Annotated[tuple[Letter, ...], msgspec.Meta(max_length=LIST_PAGE_MAX)] = ()
     dry_run: bool = False
+    code: str | None = None
+    latest: bool = False
+    keep_completed: bool = False
+    keep_steps: bool = False
+    start_over: bool = False
+    old_code: bool = False
 
 
 class Replayed(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -76,23 +72,6 @@ class Replayed(msgspec.Struct, frozen=True, omit_defaults=True):
     more: bool
     left_out: list[str] = []
     batches: list[list[Letter]] = []
-
-
-async def list_dead(api: Api, call: Call) -> Page[DeadView]:
-    """The latest first."""
-    query: DeadQuery = call.query
-    items, cursor = await api.page_of_history(
-        ListDead(
-            limit=query.limit,
-            after=query.after,
-            run=query.run,
-            name=query.name,
-            since_ms=query.since_ms,
-            reason=query.reason,
-            text=query.text,
-        )
-    )
-    return Page(items, cursor)
 
 
 async def count_dead(api: Api, call: Call) -> Counted:
@@ -124,14 +103,18 @@ async def replay(api: Api, call: Call) -> Replayed:
         return Replayed(len(letters), more, left_out, _batches(letters))
     key, parts = call.idempotency_key, count(1)
 
-    def write(command: ClientCommand) -> Awaitable[Done]:
-        assert isinstance(command, MutateRun)
+    def write(command: object) -> Awaitable[Done]:
+        assert isinstance(command, MutateRun | RepairRun)
         if which.letters:
             return api.write(command, key=key, part=next(parts))
         return api.write(command, key=key and f"{key}/{command.run}")
 
-    replayed, refusals = await Operations(write, by="").replay([(it.run, it.job) for it in letters])
-    return Replayed(replayed, more, left_out + refusals)
+    dlq = Dlq[Any](HttpCaller(api, changes=True), writer=write)
+    options = cast(
+        "RerunOptions", {name: getattr(which, name) for name in RerunOptions.__annotations__}
+    )
+    replayed, refusals = await dlq._replay([(it.run, it.job) for it in letters], options, reason="")
+    return Replayed(replayed, more, [*left_out, *refusals])
 
 
 async def _matching(api: Api, which: Which, most: int) -> tuple[list[Letter], list[str]]:
@@ -163,7 +146,6 @@ def _batches(letters: list[Letter]) -> list[list[Letter]]:
 
 
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/dead", Can.VIEW, list_dead, "List dead letters", Page[DeadView], DeadQuery),
     Endpoint("GET", "/api/v1/dead/count", Can.VIEW, count_dead, "Count dead letters", Counted,
              DeadCountQuery),
     Endpoint("POST", "/api/v1/dead/replay", Can.CHANGE_RUNS, replay, "Replay dead letters",

@@ -9,6 +9,7 @@ from typing import Annotated, Any, Final
 
 import msgspec
 
+from titan.api.operations.declarations import Changed
 from titan.api.pipeline_changes import ApplyPipelineChanges
 from titan.api.pipeline_commands import run_command, save_command
 from titan.api.rules import Can
@@ -21,7 +22,6 @@ from titan.limits import PIPELINE_VERSION_MAX
 from titan.master.http import saving, sources, submitting
 from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint
-from titan.master.http.runs import Changed
 from titan.master.http.yaml_bodies import Draft, Joins, Packed, looked_at, packed
 from titan.spec.date_uses import why_not_start
 from titan.spec.json_schema import json_schema

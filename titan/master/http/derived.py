@@ -1,4 +1,4 @@
-"""Endpoints that only pass their arguments on to one command or query.
+"""Endpoints that are no verb's, and only pass their arguments on to one command or query.
 
 The permission comes from the message's class. Every parameter of the path, the query string and the body
 goes to the field of its name, and one that has no such field fails at import.
@@ -7,14 +7,16 @@ goes to the field of its name, and one that has no such field fails at import.
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Callable, Mapping
 from typing import Any, Literal, get_origin
 
 import msgspec
 
 from titan.api.base import ClientCommand, Query
-from titan.master.http.api import Api, Done
+from titan.api.operations.declarations import Changed
+from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint, NoQuery, Page, ReadQuery
+from titan.master.http.operations import Planned, commit, with_plan
 
 
 def reads(
@@ -43,34 +45,22 @@ def writes(
     path: str,
     message: type[ClientCommand],
     about: str,
-    answers: Any,
+    answer: type[Changed],
     *,
     query: type[msgspec.Struct] = NoQuery,
     body: Any = None,
-    result: Callable[[Done], Any] | None = None,
-    effects: Callable[[Api, Any], Awaitable[list[str]]] | None = None,
     renamed: Mapping[str, str] | None = None,
-    status: int = 200,
     role_in: Literal["requested", "any", "default"] = "requested",
 ) -> Endpoint:
-    """An endpoint that commits the command and answers with `result`, by default `answers(index)`.
-
-    With `effects`, its body or else its query has `dry_run`, which only answers with those.
-    """
-    own = ("dry_run",) if effects else ()
-    build = _builder(message, path, query=query, body=body, renamed=renamed or {}, own=own)
+    """An endpoint that commits the command. It has a plan if its body is `Planned`."""
+    build = _builder(message, path, query=query, body=body, renamed=renamed or {})
 
     async def serve(api: Api, call: Call) -> Any:
-        if effects and (call.body or call.query).dry_run:
-            await api.catch_up()
-            return answers(api.state.index, effects=await effects(api, build(call)))
-        done = await api.write(build(call), key=call.idempotency_key)
-        return result(done) if result else answers(done.index)
+        return await commit(api, call, build(call), answer)
 
+    answers = with_plan(answer) if body and issubclass(body, Planned) else answer
     permission = message.rules.permission
-    return Endpoint(
-        method, path, permission, serve, about, answers, query, body, status, role_in=role_in
-    )
+    return Endpoint(method, path, permission, serve, about, answers, query, body, role_in=role_in)
 
 
 def _builder(
@@ -80,10 +70,11 @@ def _builder(
     query: type[msgspec.Struct],
     body: type[msgspec.Struct] | None,
     renamed: Mapping[str, str],
-    own: tuple[str, ...] = (),
 ) -> Callable[[Call], Any]:
     """`renamed` maps a parameter to the message's field where their names differ."""
-    own += ReadQuery.__struct_fields__  # the server itself acts on these
+    own = (
+        ReadQuery.__struct_fields__ + Planned.__struct_fields__
+    )  # The server itself acts on these.
     in_query = [one for one in query.__struct_fields__ if one not in own]
     in_body = [one for one in body.__struct_fields__ if one not in own] if body else []
     names = (*re.findall(r"\{(\w+)", path), *in_query, *in_body)

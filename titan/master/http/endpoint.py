@@ -21,6 +21,7 @@ from titan.api.paging import first_part
 from titan.api.rules import Can
 from titan.errors import UserError
 from titan.files.text_files import NotText, text_of
+from titan.ids import JobId, RunId
 from titan.limits import (
     HTTP_BODY_BYTES_MAX,
     HTTP_BODY_VALUES_MAX,
@@ -55,6 +56,11 @@ class Call(NamedTuple):
         return self.request.headers.get("Idempotency-Key", "")
 
     @property
+    def job(self) -> tuple[RunId, JobId]:
+        """The run and the job of the path."""
+        return RunId(self.path["run"]), JobId(self.path["job"])
+
+    @property
     def edited(self) -> dict[str, Any]:
         """The fields of the body that are neither null nor left out, if they default to None."""
         fields = msgspec.structs.asdict(self.body)
@@ -86,12 +92,6 @@ class ReadQuery(msgspec.Struct, frozen=True, kw_only=True):
 
 class NoBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The endpoint takes nothing in its body."""
-
-
-class ChangeReason(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`reason` is recorded in the audit log."""
-
-    reason: str = ""
 
 
 class Page(msgspec.Struct, Generic[T], frozen=True):

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 
 from titan.api.environments import EnvironmentList
+from titan.api.nouns.environments import Environments
 from titan.api.rules import Can
 from titan.master.http.api import Api
+from titan.master.http.caller import HttpCaller
 from titan.master.http.endpoint import Call, Endpoint
-from titan.wire.messages import AskEnvironments, EnvironmentsSeen
 
 
 class EnvironmentQuery(msgspec.Struct, frozen=True, kw_only=True):
@@ -19,26 +20,13 @@ class EnvironmentQuery(msgspec.Struct, frozen=True, kw_only=True):
     worker: str = ""
 
 
-async def list_environments(api: Api, call: Call) -> EnvironmentList:
-    """As the connected workers report them."""
-    return await _ask(api, AskEnvironments(worker=call.query.worker))
-
-
 async def remove_environment(api: Api, call: Call) -> EnvironmentList:
     """Answers what was removed."""
-    remove = (call.path["environment"],)
-    return await _ask(api, AskEnvironments(worker=call.query.worker, remove=remove, who=api.who))
-
-
-async def _ask(api: Api, message: AskEnvironments) -> EnvironmentList:
-    answer = await api.gateway.ask(api.admitted(message), EnvironmentsSeen)
-    return msgspec.msgpack.decode(answer.found, type=EnvironmentList)
+    environments = Environments[Any](HttpCaller(api, changes=True))
+    return await environments._remove((call.path["environment"],), worker=call.query.worker)
 
 
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/environments", Can.OPERATE, list_environments,
-             "List the environments that workers have built", EnvironmentList, EnvironmentQuery,
-             role_in="default"),
     Endpoint("DELETE", "/api/v1/environments/{environment}", Can.OPERATE, remove_environment,
              "Remove an environment, so that the next job rebuilds it", EnvironmentList,
              EnvironmentQuery, role_in="default"),

@@ -39,7 +39,7 @@ class ItemsView(msgspec.Struct, frozen=True, kw_only=True):
 
 async def list_items(api: Api, call: Call) -> ItemsView:
     """One page."""
-    run, job = api.job_named(call.path)
+    run, job = call.job
     start = max(0, call.query.start)
     view: StreamView = api.read(GetStream(run=run, job=job, start=start))
     return await asyncio.to_thread(page_of_items, view, start=start)

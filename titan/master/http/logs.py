@@ -61,7 +61,7 @@ async def read_log(api: Api, call: Call) -> web.StreamResponse:
     """The bytes as the job wrote them. Errors before the first byte are JSON; a break afterwards cuts
     the answer short, and the reader goes on from the offset that it has."""
     query: LogQuery = call.query
-    run, job = api.job_named(call.path)
+    run, job = call.job
     message = ReadLog(
         run=run,
         job=job,
@@ -82,7 +82,7 @@ async def read_log(api: Api, call: Call) -> web.StreamResponse:
 
 async def read_times(api: Api, call: Call) -> LogTimes:
     query: TimesQuery = call.query
-    run, job = api.job_named(call.path)
+    run, job = call.job
     message = ReadLog(run=run, job=job, attempt=AttemptId(query.attempt), times_from=query.offset)
     end = await api.gateway.channel(api.admitted(message), Sink())
     samples = read_samples(end.times) if isinstance(end, LogEnd) else []
@@ -94,7 +94,7 @@ def _tail(api: Api, call: Call) -> int:
     query: LogQuery = call.query
     if not query.tail_bytes or query.follow or query.grep or query.since_ms or query.until_ms:
         return 0
-    job = api.state.job(*api.job_named(call.path))
+    job = api.state.job(*call.job)
     if job is None or not job.history or job.live:
         return 0
     wanted = query.attempt or job.history[-1].attempt

@@ -93,7 +93,7 @@ async def get_output(api: Api, call: Call) -> OutputView:
 
 
 async def _warning(api: Api, call: Call) -> str:
-    run, job = api.job_named(call.path)
+    run, job = call.job
     found: list[ResultView] = api.read(GetResults(run=run, jobs=(job,)))
     return await asyncio.to_thread(plain_warning, found[0].notes) if found[0].notes else ""
 
@@ -127,7 +127,7 @@ def shown(data: bytes, *, size: int) -> OutputView:
 async def download_output(api: Api, call: Call) -> web.StreamResponse:
     """The bytes as they were put out."""
     manifest = _manifest(api, call)
-    headers = attachment(f"{api.job_named(call.path)[1]}-output")
+    headers = attachment(f"{call.job[1]}-output")
     if warning := await _warning(api, call):
         headers["Titan-Warning"] = quote(warning, safe=" ,;:'`()[]=")
     if manifest.output:
@@ -158,12 +158,12 @@ async def download_file(api: Api, call: Call) -> web.StreamResponse:
     path = call.query.path
     manifest = _manifest(api, call)
     _refuse_transient(api, call, manifest)
-    if expired := api.history.expired(api.job_named(call.path)[0]):
+    if expired := api.history.expired(call.job[0]):
         raise NotFound(expired)
     entries = await entries_of(api, manifest)
     found = next((one for one in entries if one.path == path and not one.is_folder), None)
     if found is None:
-        raise NotFound(f"job {api.job_named(call.path)[1]!r} has no artifact {path[:200]!r}")
+        raise NotFound(f"job {call.job[1]!r} has no artifact {path[:200]!r}")
     name = path.rsplit("/", 1)[-1]
     if not found.size:
         return await Sending(api, call.request, attachment(name)).close()
@@ -197,19 +197,19 @@ async def _sent(
 
 
 def _manifest(api: Api, call: Call) -> Manifest:
-    run, job = api.job_named(call.path)
+    run, job = call.job
     found: list[OutputsView] = api.read(GetOutputs(run=run, job=job))
     return found[0].manifest if found else Manifest()
 
 
 def _refuse_transient(api: Api, call: Call, manifest: Manifest) -> None:
     if manifest.transient:
-        raise unreadable(api.job_named(call.path)[1])
+        raise unreadable(call.job[1])
 
 
 async def _inline_output(api: Api, call: Call) -> AsyncIterator[bytes]:
     """Yield an output that is no blob. A large fan-out has that of its instances, a page at a time."""
-    run, job = api.job_named(call.path)
+    run, job = call.job
     found: bytes | None = api.read(GetOutput(run=run, job=job))
     views: list[ResultView] = api.read(GetResults(run=run, jobs=(job,)))
     if found or not views[0].instances:

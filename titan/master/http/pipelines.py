@@ -12,8 +12,6 @@ import msgspec
 from titan.api.pipelines import (
     DeletePipeline,
     GetPipeline,
-    ListPipelines,
-    PipelineView,
     SubmitSaved,
 )
 from titan.api.rules import Can
@@ -21,30 +19,12 @@ from titan.errors import AccessDenied, UserError
 from titan.fsm.cluster.definition_plan import plan
 from titan.fsm.pipelines.starters import starter_warnings
 from titan.ids import RunId, is_run_id, new_run_id
-from titan.limits import LIST_PAGE_MAX
 from titan.master.http.api import Api
-from titan.master.http.derived import reads
-from titan.master.http.endpoint import Call, Endpoint, Page, Waiting
+from titan.master.http.endpoint import Call, Endpoint, Waiting
 from titan.master.http.task_calls import WaitQuery, call_task
 from titan.master.http.task_results import Started
 from titan.spec.inputs import scalars
 from titan.spec.scopes import may_only_call
-
-
-class PipelinesQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """Pagination: `after` is the cursor."""
-
-    limit: int = LIST_PAGE_MAX
-    after: str = ""
-    search: str = ""
-    consistent: bool = False
-
-
-class VersionQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """The version; 0 means the latest."""
-
-    version: int = 0
-    consistent: bool = False
 
 
 class WhichQuery(msgspec.Struct, frozen=True, kw_only=True):
@@ -76,15 +56,6 @@ class Deleted(msgspec.Struct, frozen=True, omit_defaults=True):
     index: int
     versions: int
     warnings: list[str] = []
-
-
-async def list_pipelines(api: Api, call: Call) -> Page[PipelineView]:
-    """The latest version of each, by name."""
-    query: PipelinesQuery = call.query
-    items, cursor = api.page(
-        ListPipelines(limit=query.limit, after=query.after, search=query.search)
-    )
-    return Page(items, cursor)
 
 
 async def start(api: Api, call: Call) -> Started | Waiting:
@@ -130,9 +101,6 @@ async def delete(api: Api, call: Call) -> Deleted:
 
 _PIPELINE: Final = "/api/v1/pipelines/{name}"
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/pipelines", Can.VIEW, list_pipelines, "List saved pipelines",
-             Page[PipelineView], PipelinesQuery),
-    reads(_PIPELINE, GetPipeline, "Get a saved pipeline", PipelineView, VersionQuery),
     Endpoint("POST", f"{_PIPELINE}/runs", Can.START_RUNS, start, "Run a saved pipeline", Started,
              WaitQuery, body=Start, is_for_calls=True),
     Endpoint("DELETE", _PIPELINE, DeletePipeline.rules.permission, delete, "Delete a saved pipeline",

@@ -2,33 +2,35 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Mapping
-from functools import partial
 from typing import Any, Final
 
 from msgspec.structs import replace
 
 from titan.api import repairs
-from titan.api.code import GetCode
-from titan.api.mutations import UseCode
+from titan.api.nouns.reruns import repairer_of
+from titan.api.operations.names import Pick
 from titan.api.repair_batches import Repairer
-from titan.api.repairs import PlanRepair, Repaired, RepairPlan, RepairRun, RepairView, RunRepair
+from titan.api.repairs import Repaired, RepairRun, RepairView, RunRepair
 from titan.api.rules import Can
-from titan.api.runs import GetRun
 from titan.api.schedules import StopBackfill
-from titan.errors import UserError
 from titan.fsm.kernel.outcomes import Applied, Outcome
 from titan.ids import RunId
 from titan.limits import REPAIR_RUNS_MAX, REPAIR_WRITES_AT_ONCE
 from titan.master.http.api import Api
+from titan.master.http.caller import HttpCaller
 from titan.master.http.endpoint import Call, Endpoint
 from titan.master.process.slices import in_slices
 
 
 class RepairRequest(repairs.Repair, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A repair, as for the preview, with who asks for it and why."""
+    """A repair, as for the preview, with who asks for it and why.
 
+    With `if_plan`, it is refused with 409 unless it would still do what the preview with that `plan` has
+    shown.
+    """
+
+    if_plan: str = ""
     by: str = ""
     reason: str = ""
 
@@ -43,16 +45,15 @@ class Repair(repairs.Repair, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 async def preview(api: Api, call: Call) -> RepairView:
     """What would happen to each run."""
     request: Repair = call.body
-    return (await _repairer(api, request).plan(in_batches=request.in_batches)).view()
+    repairer = await _repairer(api, request)
+    return (await repairer.plan(in_batches=request.in_batches)).view()
 
 
 async def repair(api: Api, call: Call) -> RepairView:
     """Each run is repaired or refused by itself."""
     request: RepairRequest = call.body
-    key, repairer = (
-        call.idempotency_key,
-        _repairer(api, request, by=request.by, note=request.reason),
-    )
+    key = call.idempotency_key
+    repairer = await _repairer(api, request, by=request.by, reason=request.reason)
     # A key for each run of a large repair would displace the keys of all other clients.
     parts = {run: part for part, run in enumerate(request.batch or (), start=1)}
 
@@ -65,13 +66,13 @@ async def repair(api: Api, call: Call) -> RepairView:
         name = command.run if isinstance(command, RepairRun) else f"backfill/{command.name}"
         return (await api.write(command, **named(name))).value
 
-    plan = await repairer.plan()
+    plan = await repairer.plan(if_plan=request.if_plan)
     if not plan.batches:
         repairer.write = write
     view = await repairer.finish(plan)
     await api.catch_up()
     outcomes: dict[RunId, Outcome | None] = {}
-    named_runs = parts or request.runs[:REPAIR_RUNS_MAX]
+    named_runs = parts or repairer.repair.runs[:REPAIR_RUNS_MAX]
     async for runs in in_slices(named_runs, size=REPAIR_WRITES_AT_ONCE):
         outcomes |= {run: api.recall(**named(run)) for run in runs}
     return _completed(view, outcomes)
@@ -97,30 +98,12 @@ def _completed(view: RepairView, outcomes: Mapping[RunId, Outcome | None]) -> Re
     )
 
 
-def _repairer(api: Api, asked: repairs.Repair, *, by: str = "", note: str = "") -> Repairer:
-    async def read(query: PlanRepair) -> RepairPlan:
-        await api.catch_up()  # a run that was just repaired at another master is not selected again
-        plan: RepairPlan = await api.history.answer(query)
-        return plan
-
-    async def write(command: RepairRun | StopBackfill) -> Any:
-        return (await api.write(command)).value
-
-    code_for = partial(_code_of, api, RunId(asked.code))
-    return Repairer(
-        asked, read, api.history.answer, write, code_for, asyncio.gather, by=by, note=note
-    )
-
-
-async def _code_of(api: Api, source: RunId, target: RunId) -> UseCode:
-    """Return the code of one detached call for another of the same task."""
-    new, old = [await api.history.answer(GetRun(run=run)) for run in (source, target)]
-    if new.name != old.name or {new.origin, old.origin} != {"detached"}:
-        raise UserError(f"runs {source} and {target} are not detached calls of the same task")
-    code = await api.history.answer(GetCode(run=source))
-    if new.files_expired or not code.bundle:
-        raise UserError(f"run {source} has no stored code")
-    return UseCode(bundle=code.bundle, bundle_times=code.bundle_times)
+async def _repairer(api: Api, asked: repairs.Repair, *, by: str = "", reason: str = "") -> Repairer:
+    """Each plan catches up, so a run that another master has just repaired is not selected again."""
+    caller = HttpCaller(api, changes=True, owner=by)
+    fields = {name: getattr(asked, name) for name in repairs.Repair.__struct_fields__}
+    fields["runs"] = tuple([await caller.run_id(run, Pick.ONLY) for run in asked.runs])
+    return await repairer_of(caller, repairs.Repair(**fields), reason=reason)
 
 
 ENDPOINTS: Final = (

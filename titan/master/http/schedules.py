@@ -17,7 +17,6 @@ from titan.api.base import ClientCommand
 from titan.api.rules import Can
 from titan.api.schedules import (
     BackfillSchedule,
-    DeleteSchedule,
     GetSchedule,
     ListSchedules,
     PauseSchedule,
@@ -32,7 +31,7 @@ from titan.errors import InvalidSpec, NotFound, UserError
 from titan.ids import RunId
 from titan.limits import CALENDARS_PER_TURN, LIST_PAGE_MAX
 from titan.master.http.api import Api, Done
-from titan.master.http.endpoint import Call, ChangeReason, Endpoint, Page, ReadQuery
+from titan.master.http.endpoint import Call, Endpoint, Page, ReadQuery
 from titan.master.process.slices import in_slices
 from titan.spec.cron import Calendar
 from titan.spec.inputs import scalars
@@ -149,13 +148,6 @@ class DateQuery(msgspec.Struct, frozen=True, kw_only=True):
     """The date that the run is for; by default that of the latest scheduled time."""
 
     date: str = ""
-
-
-class Effect(msgspec.Struct, frozen=True):
-    """Whether the request changed anything."""
-
-    index: int
-    changed: bool
 
 
 class Revision(msgspec.Struct, frozen=True):
@@ -296,22 +288,6 @@ def _parameters(asked: Timing | TimingEdit) -> dict[str, Scalar]:
         raise UserError(f"parameters: {why}") from None
 
 
-async def pause(api: Api, call: Call) -> Effect:
-    """It rests; runs go on."""
-    return await _pause(api, call, is_paused=True)
-
-
-async def resume(api: Api, call: Call) -> Effect:
-    """It goes on; what it missed is treated as its `catchup` says."""
-    return await _pause(api, call, is_paused=False)
-
-
-async def _pause(api: Api, call: Call, *, is_paused: bool) -> Effect:
-    name, reason = call.path["name"], call.body.reason
-    done = await _write(api, call, PauseSchedule(name=name, is_paused=is_paused, reason=reason))
-    return Effect(done.index, bool(done.value))
-
-
 async def run_now(api: Api, call: Call) -> Triggered:
     """Whatever is running, and whether it is paused or not. 422 when the pipeline cannot start."""
     done = await _write(api, call, TriggerSchedule(name=call.path["name"], date=call.query.date))
@@ -351,12 +327,6 @@ async def backfill(api: Api, call: Call) -> Backfilled:
     return Backfilled(done.index, True, times)
 
 
-async def delete(api: Api, call: Call) -> Effect:
-    """Forget it; runs that it started go on."""
-    done = await _write(api, call, DeleteSchedule(name=call.path["name"]))
-    return Effect(done.index, bool(done.value))
-
-
 async def _write(api: Api, call: Call, command: ClientCommand) -> Done:
     return await api.write(command, key=call.idempotency_key)
 
@@ -370,11 +340,6 @@ ENDPOINTS: Final[tuple[Endpoint, ...]] = (
              body=Timing),
     Endpoint("PATCH", _ONE, Can.SAVE_PIPELINES, edit_schedule, "Change some settings of a schedule",
              Revision, body=TimingEdit),
-    Endpoint("DELETE", _ONE, Can.SAVE_PIPELINES, delete, "Delete a schedule", Effect),
-    Endpoint("POST", f"{_ONE}/pause", Can.SAVE_PIPELINES, pause, "Pause a schedule", Effect,
-             body=ChangeReason),
-    Endpoint("POST", f"{_ONE}/resume", Can.SAVE_PIPELINES, resume, "Resume a schedule", Effect,
-             body=ChangeReason),
     Endpoint("POST", f"{_ONE}/run", Can.SAVE_PIPELINES, run_now, "Run a schedule now",
              Triggered, DateQuery),
     Endpoint("POST", f"{_ONE}/backfill", Can.SAVE_PIPELINES, backfill, "Backfill a schedule",

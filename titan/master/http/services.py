@@ -4,23 +4,21 @@ only the SDK and the command line deploy.
 
 from __future__ import annotations
 
-from typing import Annotated, Final
+from typing import Annotated, Any, Final
 
 import msgspec
 
+from titan.api.operations.declarations import Affected, Changed
 from titan.api.rules import Can
 from titan.api.services import (
     DeployView,
     GetDeploy,
-    GetService,
     GetServiceStatus,
     ListServiceRevisions,
-    ListServices,
     RedeployService,
     ScaleService,
     ServiceRevision,
     ServiceStatus,
-    ServiceView,
     StopService,
     StopServices,
 )
@@ -28,17 +26,10 @@ from titan.errors import NotFound
 from titan.ids import JobId, RunId, new_run_id
 from titan.master.http.api import Api
 from titan.master.http.derived import reads, writes
-from titan.master.http.effects import of_stop
 from titan.master.http.endpoint import Call, Endpoint, Page, ReadQuery
-from titan.master.http.runs import Affected, Changed
+from titan.master.http.operations import Planned, commit, with_plan
 from titan.spec.namespaces import qualified
 from titan.spec.replicas import scale_for
-
-
-class ServicesQuery(ReadQuery, frozen=True, kw_only=True):
-    """`unconfirmed` lists instead the stopped replicas that may still run on an offline worker."""
-
-    unconfirmed: bool = False
 
 
 class ScaleBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -50,13 +41,11 @@ class ScaleBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     connections: int | None = None
 
 
-class DryRunBody(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """`dry_run` only says what would be stopped."""
-
-    dry_run: bool = False
+class StopOneBody(Planned, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """The service and everything that it has started are stopped."""
 
 
-class StopBody(DryRunBody, frozen=True, kw_only=True, forbid_unknown_fields=True):
+class StopBody(Planned, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The `names` of deployed services. If one is not deployed, none is stopped."""
 
     names: Annotated[tuple[JobId, ...], msgspec.Meta(min_length=1)]
@@ -80,29 +69,20 @@ class RolloutStarted(msgspec.Struct, frozen=True):
     run: RunId
 
 
-async def service_status(api: Api, call: Call) -> ServiceStatus:
-    """A service with its replicas."""
-    status: ServiceStatus = await api.history.answer(GetServiceStatus(name=call.path["name"]))
-    return status
-
-
-async def stop_services(api: Api, call: Call) -> Affected:
+async def stop_services(api: Api, call: Call) -> Any:
     """The command passes over unknown names, which here would be misspelt."""
     asked: StopBody = call.body
     await api.catch_up()
     for name in () if api.recall(call.idempotency_key) else dict.fromkeys(asked.names):
         if qualified(api.namespace, name) not in api.state.services:
             raise NotFound(f"no service {name[:100]!r} is deployed")
-    command = StopServices(names=asked.names)
-    if asked.dry_run:
-        return Affected(api.state.index, await of_stop(api, command))
-    return Affected((await api.write(command, key=call.idempotency_key)).index)
+    return await commit(api, call, StopServices(names=asked.names), Affected)
 
 
 async def scale_service(api: Api, call: Call) -> Changed:
     """Set the number of replicas, or its range."""
     await api.catch_up()
-    status = await service_status(api, call)
+    status: ServiceStatus = await api.history.answer(GetServiceStatus(name=call.path["name"]))
     kept = {"min": status.min, "max": call.edited.get("min", status.max)}
     scale = scale_for(kept | call.edited, before=status.scale, sleeping=status.sleeping_scale)
     command = ScaleService(run=status.run, job=status.name, replicas=scale)
@@ -131,10 +111,6 @@ async def _redeploy(api: Api, call: Call, *, action: str, revision: int) -> Roll
 
 
 ENDPOINTS: Final = (
-    reads("/api/v1/services", ListServices, "List services", Page[ServiceView], ServicesQuery),
-    reads("/api/v1/services/{name}", GetService, "Get a service", ServiceView, ReadQuery),
-    Endpoint("GET", "/api/v1/services/{name}/status", Can.VIEW, service_status,
-             "Get a service with its replicas", ServiceStatus, ReadQuery),
     reads("/api/v1/services/{name}/history", ListServiceRevisions, "List a service's revisions",
           Page[ServiceRevision], ReadQuery),
     Endpoint("POST", "/api/v1/services/{name}/scale", Can.CHANGE_RUNS, scale_service,
@@ -145,7 +121,7 @@ ENDPOINTS: Final = (
              "Roll a service back", RolloutStarted, body=RollbackBody),
     reads("/api/v1/runs/{run}/deploy", GetDeploy, "Get the verdict of a deploy", DeployView, ReadQuery),
     Endpoint("POST", "/api/v1/services/stop", Can.CHANGE_RUNS, stop_services,
-             "Stop deployed services together", Affected, body=StopBody),
+             "Stop deployed services together", with_plan(Affected), body=StopBody),
     writes("POST", "/api/v1/runs/{run}/services/{name}/stop", StopService, "Stop a service",
-           Affected, body=DryRunBody, effects=of_stop, renamed={"name": "job"}),
+           Affected, body=StopOneBody, renamed={"name": "job"}),
 )  # fmt: skip

@@ -40,7 +40,6 @@ from titan.limits import (
 from titan.master.http import submitting
 from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint, ReadQuery
-from titan.master.http.pipelines import VersionQuery
 from titan.master.http.yaml_bodies import Base, Draft, Project
 from titan.pipeline_file.source_file import SourceFile
 from titan.pipeline_file.tree import SourceText, read_tree
@@ -66,6 +65,13 @@ _Filter = Callable[[str, bytes], bytes]  # from the name and content of a file t
 _RUN: Final = "/api/v1/runs/{run}"
 _SUFFIXES: Final = (".yaml", ".yml", ".json")
 _HIDDEN: Final = "# Hidden from viewers: a trigger URL in this file contains a password.\n"
+
+
+class VersionQuery(msgspec.Struct, frozen=True, kw_only=True):
+    """The version; 0 means the latest."""
+
+    version: int = 0
+    consistent: bool = False
 
 
 class Source(msgspec.Struct, frozen=True, kw_only=True):

@@ -7,18 +7,11 @@ from typing import Annotated, Final
 import msgspec
 
 from titan.api.cluster import GetRetention, Retention, SetRetention
-from titan.api.objects import (
-    ListStorageLocations,
-    StorageLocation,
-    UseStorage,
-    bucket_settings,
-)
+from titan.api.operations.declarations import Accepted, Effect
 from titan.api.retention import (
     ListPipelineRetention,
     PipelineRetention,
-    SetNamespaceRetention,
     SetPipelineRetention,
-    size_limit,
 )
 from titan.api.rules import Can
 from titan.api.storage import PruneRuns, StorageView, budget_command
@@ -26,8 +19,7 @@ from titan.limits import DURATION_MS_MAX
 from titan.master.http.api import Api
 from titan.master.http.derived import reads, writes
 from titan.master.http.endpoint import Call, Endpoint, Page, ReadQuery
-from titan.master.http.schedules import Effect
-from titan.wire.messages import BucketProbed, GetStorage, ProbeBucket, ReadDone
+from titan.wire.messages import GetStorage, ReadDone
 
 
 class StorageBudgetBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -37,23 +29,6 @@ class StorageBudgetBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True)
     disk: int | str | None = None
 
 
-class StorageLocationBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`location` is `s3://bucket/prefix` or `masters`. `secret` names the secret that holds the
-    secret access key, and `ca` has PEM certificates for `endpoint`. Blobs below `min_size` stay on
-    the masters. `migrate` moves existing blobs; `adopt` takes over a restored cluster's objects.
-    """
-
-    location: str
-    endpoint: str = ""
-    region: str = ""
-    access_key: str = ""
-    secret: str = ""
-    ca: str = ""
-    min_size: int | str = 0
-    migrate: bool = False
-    adopt: bool = False
-
-
 class PipelineRetentionBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """An omitted limit is unchanged, and 0 removes it."""
 
@@ -61,19 +36,6 @@ class PipelineRetentionBody(msgspec.Struct, frozen=True, forbid_unknown_fields=T
     keep_ms: int | None = None
     bytes_max: int | None = None
     completed_ms: int | None = None
-
-
-class NamespaceRetentionBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """An omitted limit is unchanged, and 0 removes it. `keep_ms` limits records too, until
-    `history_ms` is set. `reset` removes all others. The list of namespaces shows the limits.
-    """
-
-    runs_max: int | None = None
-    jobs_max: int | None = None
-    keep_ms: int | None = None
-    history_ms: int | None = None
-    bytes_max: int | None = None
-    reset: bool = False
 
 
 class RetentionBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -125,38 +87,14 @@ async def prune(api: Api, call: Call) -> Pruned:
     return Pruned(total)
 
 
-async def use_storage(api: Api, call: Call) -> Effect:
-    """A bucket is tested first."""
-    body: StorageLocationBody = call.body
-    names = ("endpoint", "region", "access_key", "secret", "ca")
-    bucket = bucket_settings(body.location, **{name: getattr(body, name) for name in names})
-    command = UseStorage(
-        bucket=bucket, min_bytes=size_limit(body.min_size) or 0, migrate=body.migrate
-    )
-    if bucket is not None:
-        probe = api.admitted(ProbeBucket(bucket=bucket, adopt=body.adopt))
-        found = await api.gateway.ask(probe, BucketProbed)
-        command = msgspec.structs.replace(command, store=found.store, verifies=found.verifies)
-    done = await api.write(command, key=call.idempotency_key)
-    return Effect(done.index, bool(done.value))
-
-
 ENDPOINTS: Final = (
     reads("/api/v1/retention", GetRetention, "Get the retention policy", Retention, ReadQuery),
-    writes("PUT", "/api/v1/retention", SetRetention, "Change the retention policy", Effect,
-           body=RetentionBody, role_in="default", result=lambda done: Effect(done.index, True)),
-    writes("PUT", "/api/v1/retention/namespaces/{name}", SetNamespaceRetention,
-           "Change the retention limits of a namespace", Effect, body=NamespaceRetentionBody,
-           role_in="default", result=lambda done: Effect(done.index, True)),
+    writes("PUT", "/api/v1/retention", SetRetention, "Change the retention policy", Accepted,
+           body=RetentionBody, role_in="default"),
     reads("/api/v1/retention/pipelines", ListPipelineRetention,
           "List the retention limits of pipelines", Page[PipelineRetention], ReadQuery),
     writes("PUT", "/api/v1/retention/pipelines/{name}", SetPipelineRetention,
-           "Change the retention limits of a pipeline", Effect, body=PipelineRetentionBody,
-           result=lambda done: Effect(done.index, True)),
-    reads("/api/v1/storage/locations", ListStorageLocations, "List where blobs are stored",
-          Page[StorageLocation], ReadQuery),
-    Endpoint("PUT", "/api/v1/storage/location", Can.MANAGE_MASTERS, use_storage,
-             "Choose where new blobs are stored", Effect, body=StorageLocationBody),
+           "Change the retention limits of a pipeline", Accepted, body=PipelineRetentionBody),
     Endpoint("GET", "/api/v1/storage", Can.VIEW, list_storage, "Get storage usage and budgets",
              Page[StorageView]),
     Endpoint("PUT", "/api/v1/storage/budgets/{name}", Can.OPERATE, set_budget, "Set storage budgets",

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from titan.api.pipelines import SubmitSaved
 from titan.api.rules import Can
+from titan.api.runs import CancelRun
 from titan.errors import AccessDenied, Conflict, NotFound, UserError
 from titan.fsm.kernel.outcomes import Rejected
 from titan.fsm.pipelines.handlers import find_version, why_not_callable
@@ -80,7 +81,7 @@ async def cancel_call(api: Api, call: Call) -> Started:
     """A call that has ended stays as it is."""
     name = call.path["name"]
     run = await _own_call(api, name, RunId(call.path["run"]))
-    await api.operations(key=call.idempotency_key).cancel(run.id)
+    await api.write(CancelRun(run=run.id), key=call.idempotency_key)
     return await CallAnswer(api, call.request, name=name, run=run, wait_s=0).status()
 
 

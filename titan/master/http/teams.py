@@ -6,21 +6,15 @@ from typing import Final
 
 import msgspec
 
+from titan.api.operations.declarations import Effect
 from titan.api.rules import Can
 from titan.api.teams import (
-    LimitsView,
-    ListLimits,
-    RemoveTeam,
-    TeamView,
     team_command,
     unknown_resources,
 )
 from titan.api.workers import ListWorkers
 from titan.master.http.api import Api
-from titan.master.http.derived import reads, writes
-from titan.master.http.endpoint import Call, Endpoint, Page, ReadQuery
-from titan.master.http.schedules import Effect
-from titan.wire.messages import AskFleet
+from titan.master.http.endpoint import Call, Endpoint
 
 
 class TeamOrder(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -38,11 +32,6 @@ class TeamChange(Effect, frozen=True, omit_defaults=True):
     warnings: list[str] = []
 
 
-async def list_teams(api: Api, call: Call) -> Page[TeamView]:
-    """The leader is asked: only it knows what waits."""
-    return Page(list((await api.reads.fleet(api.admitted(AskFleet()))).teams))
-
-
 async def set_team(api: Api, call: Call) -> TeamChange:
     """What runs beyond a lowered quota goes on."""
     command = team_command(call.path["team"], share=call.body.share, quota=call.body.quota)
@@ -52,13 +41,6 @@ async def set_team(api: Api, call: Call) -> TeamChange:
 
 
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/teams", Can.VIEW, list_teams, "List teams with their usage and queued jobs",
-             Page[TeamView]),
     Endpoint("PUT", "/api/v1/teams/{team}", Can.OPERATE, set_team, "Set share and quotas", TeamChange,
              body=TeamOrder, role_in="default"),
-    writes("DELETE", "/api/v1/teams/{team}", RemoveTeam, "Remove share and quotas", Effect,
-           role_in="default", result=lambda done: Effect(done.index, bool(done.value)),
-           renamed={"team": "name"}),
-    reads("/api/v1/limits", ListLimits, "List concurrency keys and rate limits", LimitsView,
-          ReadQuery),
 )  # fmt: skip

@@ -1,4 +1,4 @@
-"""Users over HTTP: invitations, revoked logins, removal, and the transfer of their work."""
+"""Users over HTTP: invitations, and changes of their rights."""
 
 from __future__ import annotations
 
@@ -6,24 +6,18 @@ from typing import Annotated, Final
 
 import msgspec
 
+from titan.api.operations.declarations import Changed
 from titan.api.rules import Can
 from titan.api.security import (
     GetTrust,
-    HandOver,
     InviteUser,
-    ListOwned,
-    OwnedView,
-    RemoveUser,
-    RevokeLogins,
     SetUser,
-    UserView,
 )
 from titan.errors import Conflict, NotFound, UserError
 from titan.fsm.security.handlers import can_log_in
 from titan.limits import DAY_MS, DURATION_MS_MAX
 from titan.master.http.api import Api
-from titan.master.http.derived import writes
-from titan.master.http.endpoint import Call, Endpoint, Page, ReadQuery
+from titan.master.http.endpoint import Call, Endpoint
 from titan.security.tokens import JOIN, Token
 from titan.spec.namespaces import read_roles
 from titan.spec.scopes import read_scopes
@@ -55,31 +49,6 @@ class Invitation(msgspec.Struct, frozen=True):
     token: str
 
 
-class Transfer(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """`to` becomes the owner of the user's schedules, triggers and live runs. `pause` pauses the
-    schedules and triggers.
-    """
-
-    to: str = ""
-    pause: bool = False
-
-
-class UserChange(msgspec.Struct, frozen=True):
-    """The log index of the change."""
-
-    index: int
-
-
-async def list_users(api: Api, call: Call) -> Page[UserView]:
-    """Password hashes are never returned."""
-    return Page(list(api.read_cluster(GetTrust()).users))
-
-
-async def list_owned(api: Api, call: Call) -> Page[OwnedView]:
-    """Schedules, triggers, live runs and tokens, in all namespaces."""
-    return Page(await api.reads.owned(ListOwned(name=call.path["name"])))
-
-
 async def invite(api: Api, call: Call) -> Invitation:
     """Creates or updates the user. Repeating the request replaces the unused invitation."""
     new: NewInvitation = call.body
@@ -109,7 +78,7 @@ def _is_established(api: Api, name: str, new: NewInvitation) -> bool:
     return can_log_in(api.state, name) or (user.role, user.namespaces) != asked
 
 
-async def edit(api: Api, call: Call) -> UserChange:
+async def edit(api: Api, call: Call) -> Changed:
     """Their sessions and tokens follow at once."""
     new: UserEdit = call.body
     await api.catch_up()
@@ -121,32 +90,13 @@ async def edit(api: Api, call: Call) -> UserChange:
     except ValueError as error:
         raise UserError(str(error)) from None
     command = SetUser(name=name, role=new.role, namespaces=namespaces, may=may)
-    return UserChange((await api.write(command, key=call.idempotency_key)).index)
-
-
-async def hand_over(api: Api, call: Call) -> UserChange:
-    """Also works for a user who was already removed."""
-    order: Transfer = call.body
-    if not order.to and not order.pause:
-        raise UserError("specify `to`, `pause` or both")
-    command = HandOver(name=call.path["name"], successor=order.to, pause=order.pause)
-    return UserChange((await api.write(command, key=call.idempotency_key)).index)
+    return Changed((await api.write(command, key=call.idempotency_key)).index)
 
 
 _ONE: Final = "/api/v1/users/{name}"
 ENDPOINTS: Final = (
-    Endpoint("GET", "/api/v1/users", Can.MANAGE_ACCESS, list_users, "List users", Page[UserView],
-             ReadQuery),
-    Endpoint("GET", f"{_ONE}/owned", Can.MANAGE_ACCESS, list_owned, "List what a user owns",
-             Page[OwnedView], ReadQuery),
-    Endpoint("PUT", _ONE, Can.MANAGE_ACCESS, edit, "Change a user's role or namespaces", UserChange,
+    Endpoint("PUT", _ONE, Can.MANAGE_ACCESS, edit, "Change a user's role or namespaces", Changed,
              body=UserEdit),
     Endpoint("POST", f"{_ONE}/invite", Can.MANAGE_ACCESS, invite, "Invite a user", Invitation,
              body=NewInvitation),
-    writes("POST", f"{_ONE}/revoke", RevokeLogins, "Revoke a user's certificates and sessions",
-           UserChange),
-    Endpoint("POST", f"{_ONE}/hand-over", Can.MANAGE_ACCESS, hand_over,
-             "Transfer or pause a user's work", UserChange, body=Transfer),
-    writes("POST", f"{_ONE}/remove", RemoveUser, "Remove a user", UserChange, body=Transfer,
-           renamed={"to": "successor"}),
 )  # fmt: skip

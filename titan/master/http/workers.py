@@ -7,20 +7,20 @@ from typing import Final, Literal
 import msgspec
 
 from titan.api.fleet import Beat, FleetStatus
+from titan.api.operations.declarations import Affected, Changed
 from titan.api.rules import Can
 from titan.api.security import Bar
-from titan.api.workers import ConfirmWorkerOff, ListWorkers, SetWorkerMode, WorkerView
+from titan.api.workers import SetWorkerMode
 from titan.ids import RunId
 from titan.master.http.api import Api
-from titan.master.http.derived import reads, writes
-from titan.master.http.effects import of_mode
-from titan.master.http.endpoint import Call, Endpoint, Page, ReadQuery
-from titan.master.http.runs import Affected, Changed
+from titan.master.http.derived import writes
+from titan.master.http.endpoint import Call, Endpoint
+from titan.master.http.operations import Planned
 from titan.master.metrics.throughput import BEAT_MS
 from titan.wire.messages import AskFleet
 
 
-class Mode(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class Mode(Planned, frozen=True, forbid_unknown_fields=True):
     """`open` accepts jobs, `cordoned` accepts no new jobs, and `draining` finishes its jobs and
     exits.
 
@@ -31,7 +31,6 @@ class Mode(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     mode: Literal["open", "cordoned", "draining"]
     timeout_ms: int | None = None
     reason: str = ""
-    dry_run: bool = False
 
 
 class Barring(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -73,11 +72,8 @@ async def pulse(api: Api, call: Call) -> PulseView:
 
 
 ENDPOINTS: Final = (
-    reads("/api/v1/workers", ListWorkers, "List workers", Page[WorkerView], ReadQuery),
     writes("POST", "/api/v1/workers/{worker}/mode", SetWorkerMode,
-           "Cordon, drain or uncordon a worker", Affected, body=Mode, effects=of_mode, role_in="default"),
-    writes("POST", "/api/v1/workers/{worker}/confirm-off", ConfirmWorkerOff,
-           "Confirm that an offline worker is not running", Changed, role_in="default"),
+           "Cordon, drain or uncordon a worker", Affected, body=Mode, role_in="default"),
     Endpoint("POST", "/api/v1/workers/{worker}/bar", Can.MANAGE_ACCESS, bar,
              "Revoke or restore a worker's access", Changed, body=Barring),
     Endpoint("GET", "/api/v1/fleet", Can.VIEW, fleet,

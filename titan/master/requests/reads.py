@@ -25,6 +25,7 @@ from titan.api.jobs import GetJob, GetJobSpec
 from titan.api.namespaces import ListNamespaces
 from titan.api.paging import first_part
 from titan.api.pipeline_changes import PlanPipelineChanges
+from titan.api.plans import PlanChange
 from titan.api.queries import decode_query
 from titan.api.security import ListOwned, OwnedView
 from titan.api.states import JobState
@@ -66,6 +67,7 @@ from titan.master.metrics.throughput import Pulse
 from titan.master.peers.forwarding import READ_TIMEOUT_S, LeaderForwarding
 from titan.master.process.slices import in_turns, runs_where
 from titan.master.requests.older_readers import readable
+from titan.master.requests.plans import plan_change
 from titan.master.state.proposer import Proposer
 from titan.master.state.replica import Replica
 from titan.master.storage.monitor import StorageMonitor
@@ -149,6 +151,12 @@ class Reads:
             if self.watches.job_of(query, namespace=message.namespace) is None:
                 await self.forwarding.catch_up()
             await self.watches.until_over(query, namespace=message.namespace)
+        if isinstance(query, PlanChange):  # Any master makes it, with the caller's rights.
+            await self.forwarding.catch_up(forwarded=forwarded)
+            await self.replica.wait_whole()
+            reading = Reading(self.history, message.namespace)
+            plan = await plan_change(reading, query, owned=self.owned, by=caller.by)
+            return self._done(message, _encode(plan), index=self.replica.state.index)
         if message.stale or self._knows_success(query, namespace=message.namespace):
             answer: Message = await self._answer(query, message, age_ms=self.forwarding.age_ms)
         else:

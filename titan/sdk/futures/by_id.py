@@ -161,7 +161,7 @@ class FutureById(JobFuture[R]):
         if not Future.done(self):
             run, job = self._query.run, self._query.job
             with contextlib.suppress(Conflict):  # It has ended meanwhile.
-                self._link.call(self._link.cluster.operations.cancel(run, job or None))
+                self._link.call(self._link.cluster.cancel(run, job or None))
             self._wait(math.inf)
         return Future.cancelled(self)
 

@@ -8,13 +8,15 @@ import os
 from pathlib import Path
 
 from titan.api.files import ArtifactView, DeleteArtifact, ListArtifacts
-from titan.common.moments import Moment, check_moments
+from titan.api.operations.declarations import Lookup
+from titan.api.operations.lists import within
+from titan.api.operations.names import Pick, RunName
+from titan.api.operations.verbs import M, verb
+from titan.common.moments import Moment
 from titan.errors import NotFound, UserError
 from titan.ids import is_run_id
 from titan.sdk.artifacts import UPLOADS
-from titan.sdk.listing import selected
-from titan.sdk.names import Pick, RunName
-from titan.sdk.nouns import M, Noun, verb
+from titan.sdk.nouns import Noun
 from titan.sdk.replaced_files import keeping_replaced
 from titan.spec.file_names import readable, to_text
 
@@ -22,7 +24,7 @@ from titan.spec.file_names import readable, to_text
 class Artifacts(Noun[M]):
     """The operations of `titan artifacts`."""
 
-    @verb
+    @Lookup(flags={"prefix": "[WHAT]"})
     async def list(
         self,
         prefix: str = "",
@@ -31,10 +33,11 @@ class Artifacts(Noun[M]):
         since: Moment | None = None,
         until: Moment | None = None,
     ) -> builtins.list[ArtifactView]:
-        """Returns the artifacts whose keys start with `prefix`, sorted by key."""
-        check_moments(since=since, until=until)
-        found = await self._session.read_all(ListArtifacts(prefix=prefix), ArtifactView)
-        return selected("artifacts list", found, limit=limit, since=since, until=until)
+        """List the published artifacts whose keys start with a prefix, sorted by key."""
+        period = within("published_ms", since, until)
+        return await self._session.select(
+            ListArtifacts(prefix=prefix), ArtifactView, period, limit=limit
+        )
 
     @verb
     async def get(

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from titan.api.operations.verbs import M, verb
 from titan.config import with_port
-from titan.sdk.nouns import M, Noun, Part, verb
+from titan.sdk.nouns import Noun, Part
 from titan.wire.messages import (
     AddMaster,
     ClusterInfo,
@@ -28,12 +29,14 @@ if TYPE_CHECKING:
 class Cluster(Noun[M]):
     """The operations of `titan cluster`."""
 
-    backups: Part[ClusterBackups[M]] = Part("cluster_settings")
-    ca: Part[ClusterCa[M]] = Part("cluster_settings")
-    recovery_key: Part[ClusterRecoveryKey[M]] = Part("cluster_settings")
-    retention: Part[ClusterRetention[M]] = Part("storage")
-    sso: Part[ClusterSso[M]] = Part("cluster_settings")
-    storage: Part[ClusterStorage[M]] = Part("storage")
+    backups: Part[ClusterBackups[M]] = Part("sdk.nouns.cluster_settings", "ClusterBackups")
+    ca: Part[ClusterCa[M]] = Part("sdk.nouns.cluster_settings", "ClusterCa")
+    recovery_key: Part[ClusterRecoveryKey[M]] = Part(
+        "sdk.nouns.cluster_settings", "ClusterRecoveryKey"
+    )
+    retention: Part[ClusterRetention[M]] = Part("sdk.nouns.storage", "ClusterRetention")
+    sso: Part[ClusterSso[M]] = Part("sdk.nouns.cluster_settings", "ClusterSso")
+    storage: Part[ClusterStorage[M]] = Part("sdk.nouns.storage", "ClusterStorage")
 
     @verb
     async def status(self) -> ClusterInfo:

@@ -11,16 +11,15 @@ import msgspec
 
 from titan.api.authorities import AuthorityView, HurryRotation, ListAuthorities
 from titan.api.backups import (
-    BackupPlanView,
-    DropBackups,
-    ListBackupPlans,
     PlanBackups,
 )
+from titan.api.nouns import cluster
+from titan.api.operations.arguments import several
+from titan.api.operations.verbs import M, verb
 from titan.api.sign_in import GetSignIn, Grant, Provider, SignInView
 from titan.common.user_log import warn
 from titan.errors import Conflict, UserError
-from titan.sdk.caller import several
-from titan.sdk.nouns import M, Noun, verb
+from titan.sdk.nouns import Noun
 from titan.sdk.recovery_keys import (
     KEEP_A_COPY,
     copy_own_key,
@@ -41,13 +40,8 @@ from titan.wire.messages import (
 from titan.wire.refusals import refusal
 
 
-class ClusterBackups(Noun[M]):
+class ClusterBackups(Noun[M], cluster.ClusterBackups[M]):
     """The operations of `titan cluster backups`."""
-
-    @verb
-    async def get(self) -> list[BackupPlanView]:
-        """Returns the backup plans by destination, with the next backup time and recent results."""
-        return await self._session.read(ListBackupPlans(), list[BackupPlanView])
 
     @verb
     async def set(
@@ -99,11 +93,6 @@ class ClusterBackups(Noun[M]):
             )
         )
         return key_file
-
-    @verb
-    async def disable(self, to: str) -> None:
-        """Deletes a backup plan. Existing backups are kept. Raises `NotFound`."""
-        await self._session.write(DropBackups(to=to))
 
 
 class ClusterCa(Noun[M]):

@@ -11,22 +11,18 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from titan.api import fanouts
-from titan.api.filters import state_named
-from titan.api.jobs import JobView
-from titan.api.states import JobState
-from titan.api.steps import ListSteps, StepView
+from titan.api.nouns import jobs
+from titan.api.operations.names import JobName, Pick, RunName, job_and_run
+from titan.api.operations.verbs import M, verb
 from titan.common.moments import Moment, check_moments, timestamp_ms_of
 from titan.errors import Conflict, LimitExceeded, TimedOut, UserError
-from titan.ids import AttemptId, RunId, is_run_id
+from titan.ids import AttemptId, RunId
 from titan.limits import EXEC_OUTPUT_BYTES_MAX, MIB
 from titan.sched.explain_types import Why
 from titan.sdk.edits import RunEdits
 from titan.sdk.jobs.job import TitanJob
-from titan.sdk.listing import selected
 from titan.sdk.logs import _Wanted, refuse_expired, whole_lines
-from titan.sdk.names import JobName, Pick, RunName, job_and_run
-from titan.sdk.nouns import M, Noun, streams, verb
+from titan.sdk.nouns import Noun, streams
 from titan.sdk.task.context import identity
 from titan.spec.call_marks import PICKLED
 from titan.spec.durations import Duration, seconds_of
@@ -38,55 +34,11 @@ if TYPE_CHECKING:
     from titan.wire.exec_stream import Kind
 
 
-class Jobs(Noun[M]):
+class Jobs(Noun[M], jobs.Jobs[M]):
     """The operations of `titan jobs`.
 
     Name a job as `RUN, JOB`, as `"RUN/JOB"`, or as `JOB` with or without `run=RUN`.
     """
-
-    @verb
-    async def list(
-        self,
-        run: RunName,
-        *,
-        state: str = "",
-        items_of: str = "",
-        item: str = "",
-        limit: int | None = None,
-        since: Moment | None = None,
-        until: Moment | None = None,
-    ) -> builtins.list[JobView]:
-        """Returns the run's jobs in submission order.
-
-        `items_of` selects the items of a foreach job or mapped function, and `item` those whose name
-        contains it. Failures then come first. `state="failed"` includes the DEAD jobs, which have used
-        up their retries.
-        """
-        check_moments(since=since, until=until)
-        run = await self._session.run_named(run, Pick.NEWEST)
-        state = state_named(state, JobState)
-        if not items_of and not item and state != "FAILED":
-            found = await self._session.jobs(run, state=state)
-        else:
-            found = await self._session.jobs(run)
-            if items_of or item:
-                found = list(fanouts.items_of(found, group=items_of, text=item))
-            wanted = (state, "DEAD") if state == "FAILED" else (state,)
-            found = [job for job in found if not state or job.state in wanted]
-        return selected("jobs list", found, limit=limit, since=since, until=until)
-
-    @verb
-    async def get(
-        self,
-        run_or_job: RunName | JobName | None = None,
-        job: JobName | None = None,
-        *,
-        run: RunName | None = None,
-    ) -> JobView:
-        """Returns a job in `run`, by default the newest run that has it. Raises `NotFound`."""
-        job, run = job_and_run(run_or_job, job, run)
-        run = await self._session.run_named(run, Pick.NEWEST)
-        return await self._session.job(job, run)
 
     @verb
     async def set(
@@ -316,73 +268,6 @@ class Jobs(Noun[M]):
         return msgspec.msgpack.decode(answer.why, type=Why)
 
     @verb
-    async def cancel(
-        self,
-        run_or_job: RunName | JobName | None = None,
-        job: JobName | None = None,
-        *,
-        run: RunName | None = None,
-        reason: str = "",
-        clean_up: bool = False,
-    ) -> None:
-        """Cancels a job and its descendants. Raises `NotFound`.
-
-        `clean_up` wakes suspended tasks once more, so that their compensations run.
-        """
-        job, run = job_and_run(run_or_job, job, run)
-        run = await self._session.run_named(run, Pick.ACTIVE)
-        if is_run_id(str(job)):
-            raise UserError(
-                "missing job argument", hint="to cancel a whole run: client.runs.cancel"
-            )
-        found = await self._session.job(str(job), run)
-        await self._session.operations.cancel(found.run, found.id, reason=reason, clean_up=clean_up)
-
-    @verb
-    async def retry(
-        self,
-        run_or_job: RunName | JobName | None = None,
-        job: JobName | None = None,
-        *,
-        run: RunName | None = None,
-        reason: str = "",
-    ) -> None:
-        """Reruns a finished job and the descendants that ended because of it."""
-        job, run = job_and_run(run_or_job, job, run)
-        run = await self._session.run_named(run, Pick.ONLY)
-        found = await self._session.job(job, run)
-        await self._session.operations.retry(found.run, found.id, reason=reason)
-
-    @verb
-    async def rerun(
-        self,
-        run: RunName,
-        job: str,
-        *,
-        code: str | os.PathLike[str] | None = None,
-        keep_steps: bool = False,
-        start_over: bool = False,
-        old_code: bool = False,
-        reason: str = "",
-    ) -> builtins.list[str]:
-        """Reruns a finished job and its descendants. Returns their IDs.
-
-        See `runs.rerun` for `code`, `keep_steps`, `start_over` and `old_code`.
-        """
-        job, run = job_and_run(run, job, None)
-        if not job:  # It must not widen to all failed jobs.
-            raise UserError("missing job argument", hint="to rerun a whole run: client.runs.rerun")
-        return await self._client.runs.rerun(
-            run,
-            from_=job,
-            code=code,
-            keep_steps=keep_steps,
-            start_over=start_over,
-            old_code=old_code,
-            reason=reason,
-        )
-
-    @verb
     async def skip(self, run: RunName, job: str, *, if_revision: int = 0, reason: str = "") -> int:
         """Skips a job that has not started or has failed. Returns the run's new revision.
 
@@ -500,20 +385,6 @@ class Jobs(Noun[M]):
             return again
         stdout, stderr = map(bytes, output.values())
         return ExecResult(end.code, stdout, stderr, end.timed_out, end.reason, view.attempts)
-
-    @verb
-    async def steps(
-        self,
-        run_or_job: RunName | JobName | None = None,
-        job: JobName | None = None,
-        *,
-        run: RunName | None = None,
-    ) -> builtins.list[StepView]:
-        """Returns a job's recorded steps in completion order."""
-        job, run = job_and_run(run_or_job, job, run)
-        run = await self._session.run_named(run, Pick.NEWEST)
-        view = await self._session.job(str(job), run)
-        return await self._session.read_all(ListSteps(run=view.run, job=view.id), StepView)
 
     @verb
     async def artifacts(

@@ -2,24 +2,16 @@
 
 from __future__ import annotations
 
-import builtins
-
-from titan.api.coordination import ListLocks, LockView
-from titan.sdk.listing import one_named, selected
+from titan.api.nouns import locks
+from titan.api.operations.verbs import M
 from titan.sdk.locks import AsyncLock
-from titan.sdk.nouns import M, Noun, blocks_with, verb
+from titan.sdk.nouns import Noun, blocks_with
 from titan.sdk.sync_client import Lock
 from titan.spec.durations import Duration, seconds_of
 
 
-class Locks(Noun[M]):
+class Locks(Noun[M], locks.Locks[M]):
     """The operations of `titan locks`."""
-
-    @verb
-    async def list(self, prefix: str = "", *, limit: int | None = None) -> builtins.list[LockView]:
-        """Returns the held locks by name, with their holders and number of waiters."""
-        found = await self._session.read_all(ListLocks(prefix=prefix), LockView)
-        return selected("locks list", found, limit=limit)
 
     @blocks_with(Lock)
     def hold(
@@ -42,8 +34,3 @@ class Locks(Noun[M]):
         ttl_s = seconds_of(ttl, "ttl")
         timeout = seconds_of(timeout)
         return AsyncLock(self._client, name, ttl_s=ttl_s, timeout=timeout, slots=slots, data=data)
-
-    @verb
-    async def get(self, name: str) -> LockView:
-        """Returns one of `list`, given its name. Raises `NotFound`."""
-        return one_named("locks list", await self.list(), name)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import builtins
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack
@@ -11,18 +10,18 @@ from typing import Any
 
 from msgspec.structs import asdict, replace
 
+from titan.api.nouns import pipelines
+from titan.api.operations.arguments import date_of, values
+from titan.api.operations.verbs import M, verb
 from titan.api.pipeline_changes import ApplyPipelineChanges
 from titan.api.pipeline_commands import check_count, save_command
 from titan.api.pipelines import (
-    DeletePipeline,
     GetPipeline,
-    ListPipelines,
     PipelineView,
     SavePipeline,
     SubmitSaved,
 )
 from titan.api.runs import ListRuns, RunView
-from titan.common.moments import Moment, check_moments
 from titan.common.user_log import warn, warn_caller
 from titan.errors import InvalidSpec, UserError
 from titan.ids import Digest, new_run_id
@@ -30,20 +29,17 @@ from titan.sdk.caller import (
     Budget,
     budget_of,
     concurrency_of,
-    date_of,
     description_of,
     labels_of,
     notify_of,
     owner,
-    values,
 )
 from titan.sdk.graph.pipeline import Pipeline
 from titan.sdk.handles import AsyncRunHandle
 from titan.sdk.idempotency import submit_once
 from titan.sdk.jobs.job import TitanJob
 from titan.sdk.jobs.packing import pack
-from titan.sdk.listing import selected
-from titan.sdk.nouns import M, Noun, starts_run, verb
+from titan.sdk.nouns import Noun, starts_run
 from titan.sdk.runs import checked, digest_of
 from titan.sdk.setup_check import check_setups
 from titan.sdk.transport import omissions
@@ -55,39 +51,8 @@ from titan.spec.inputs import declared, read_value, undeclared_among
 from titan.spec.model import GitSource, Input, PipelineSpec
 
 
-class Pipelines(Noun[M]):
+class Pipelines(Noun[M], pipelines.Pipelines[M]):
     """The operations of `titan pipelines`."""
-
-    @verb
-    async def list(
-        self,
-        *,
-        limit: int | None = None,
-        since: Moment | None = None,
-        until: Moment | None = None,
-        search: str = "",
-    ) -> builtins.list[PipelineView]:
-        """Returns the latest version of every saved pipeline, sorted by name."""
-        check_moments(since=since, until=until)
-        found = await self._session.read_all(ListPipelines(), PipelineView)
-        return selected(
-            "pipelines list", found, limit=limit, since=since, until=until, search=search
-        )
-
-    @verb
-    async def get(self, name: str, version: int | None = None) -> PipelineView:
-        """Returns a version of a saved pipeline with its jobs. Raises `NotFound`."""
-        return await self._session.read(GetPipeline(name=name, version=version or 0), PipelineView)
-
-    @verb
-    async def delete(self, name: str, version: int | None = None) -> int:
-        """Deletes a saved pipeline with all its versions, or one version. Its runs continue.
-
-        Returns the number of versions deleted.
-        """
-        if version is not None and version < 1:
-            raise UserError("versions start at 1", hint="omit the version to delete all of them")
-        return int(await self._session.write(DeletePipeline(name=name, version=version or 0)))
 
     @starts_run
     async def run(

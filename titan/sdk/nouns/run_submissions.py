@@ -12,19 +12,13 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Literal
 
+from titan.api.operations.arguments import date_of
+from titan.api.operations.verbs import M
 from titan.common.user_log import warn_caller
 from titan.ids import new_run_id
-from titan.sdk.caller import (
-    budget_of,
-    concurrency_of,
-    date_of,
-    description_of,
-    labels_of,
-    notify_of,
-    owner,
-)
+from titan.sdk.caller import budget_of, concurrency_of, description_of, labels_of, notify_of, owner
 from titan.sdk.jobs.job import TitanJob
-from titan.sdk.nouns import M, Noun, starts_run
+from titan.sdk.nouns import Noun, starts_run
 from titan.spec.dates import Day, Parameter, as_texts
 from titan.spec.durations import Duration, seconds_of
 from titan.spec.model import SCHEDULED_TIME, PipelineSpec

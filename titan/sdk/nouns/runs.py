@@ -6,32 +6,27 @@ __lazy_modules__ = ["titan.sched.explain_types", "titan.sdk.logs"]
 
 import asyncio
 import builtins
-from collections.abc import AsyncGenerator, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from typing import TYPE_CHECKING, Any, Final
 
-from titan.api.blockers import DeadlockView, ListDeadlocks
-from titan.api.filters import PAUSED, RUN_STATES, state_named
 from titan.api.jobs import JobView, ListJobs, newest_attempt
-from titan.api.mutations import GetGraph, GraphView, ListRevisions, RevisionView, VertexView
-from titan.api.pauses import ListPauses, PauseView
-from titan.api.runs import ListRuns, RunView
+from titan.api.mutations import GetGraph, GraphView, VertexView
+from titan.api.nouns import runs
+from titan.api.operations.arguments import several
+from titan.api.operations.names import Pick, RunName, Target, resolve
+from titan.api.operations.verbs import M, verb
 from titan.common.moments import Moment, check_moments, timestamp_ms_of
 from titan.errors import NotFound, UserError
 from titan.ids import RunId
 from titan.limits import LIST_PAGE_MAX, WHY_RUN_JOBS_MAX
 from titan.sched.explain_types import Why
-from titan.sdk.caller import dates_of, several
 from titan.sdk.logs import LogLine, _Wanted, lines_of, refuse_expired
-from titan.sdk.names import Pick, RunName, Target, resolve
-from titan.sdk.nouns import M, streams, verb
+from titan.sdk.nouns import streams
 from titan.sdk.nouns.run_changes import RunChanges
 from titan.sdk.nouns.run_submissions import RunSubmissions
-from titan.sdk.transport import omissions
-from titan.sdk.views import RunChange, label_filters
-from titan.spec.dates import Day
+from titan.sdk.views import RunChange
 from titan.spec.durations import Duration, seconds_of
-from titan.spec.model import Scalar
 
 if TYPE_CHECKING:
     from titan.sdk.artifacts import JobFile
@@ -40,68 +35,8 @@ if TYPE_CHECKING:
 _SEARCHED_AT_ONCE: Final = 16
 
 
-class Runs(RunSubmissions[M], RunChanges[M]):
+class Runs(RunSubmissions[M], RunChanges[M], runs.Runs[M]):
     """The operations of `titan runs`."""
-
-    @verb
-    async def list(
-        self,
-        limit: int = 100,
-        *,
-        pipeline: str = "",
-        state: str = "",
-        agent_run_id: str = "",
-        labels: Mapping[str, str | None] | Iterable[str] = (),
-        parameters: Mapping[str, Scalar] | Iterable[str] = (),
-        origin: str = "",
-        owner: str = "",
-        version: int = 0,
-        since: Moment | None = None,
-        until: Moment | None = None,
-        dates: Day | Iterable[Day] | None = None,
-    ) -> builtins.list[RunView]:
-        """Returns runs, newest first.
-
-        Runs must match all `labels`: `{"team": "data"}`, where None matches any value, or
-        `["team=data", "nightly"]`. `parameters` works the same way. `origin` is "manual", "schedule",
-        "backfill", "trigger", "parent", "task", "rerun", "detached" or "not-detached", optionally with
-        a name, as in "schedule:nightly".
-        `owner` matches by substring, and `version` is that of the saved pipeline.
-        `since` and `until` bound the time of submission. `state="paused"` selects the unfinished
-        runs that a pause holds, whatever their state. `dates` are those that the runs are for, such as
-        `"2026-12-01..2026-12-07"`.
-
-        Long parameter values are shortened; `runs.get` returns them in full. It logs a warning if runs
-        of the period have been deleted. Raises `UserError` for an invalid filter.
-        """
-        check_moments(since=since, until=until)
-        wanted, given = label_filters(labels), label_filters(parameters)
-        since_ms, until_ms = timestamp_ms_of(since, "since"), timestamp_ms_of(until, "until")
-        state = state_named(state, RUN_STATES)
-        days = "" if dates is None else dates_of(dates)
-        if dates is not None and not days:
-            return []
-        query = ListRuns(
-            name=pipeline,
-            state=state,
-            agent_run_id=agent_run_id,
-            labels=wanted,
-            parameters=given,
-            origin=origin,
-            owner=owner,
-            version=version,
-            date=days,
-            since_ms=since_ms,
-            until_ms=until_ms,
-        )
-        with omissions.said_once(with_deleted=state != PAUSED):
-            return await self._session.read_all(query, RunView, limit=limit)
-
-    @verb
-    async def get(self, run: RunName) -> RunView:
-        """Returns a run. Raises `NotFound`."""
-        run = await self._session.run_named(run, Pick.NEWEST)
-        return await self._session.run(str(run))
 
     @verb
     async def wait(self, run: RunName, timeout: Duration | None = None) -> str:
@@ -142,19 +77,6 @@ class Runs(RunSubmissions[M], RunChanges[M]):
         ]
 
     @verb
-    async def pauses(self) -> builtins.list[PauseView]:
-        """Returns the active pauses, oldest first."""
-        return await self._session.read(ListPauses(), list[PauseView])
-
-    @verb
-    async def deadlocks(self) -> builtins.list[DeadlockView]:
-        """Returns the cycles of jobs and runs that wait for each other.
-
-        The leader breaks a deadlock after a few seconds, unless a timeout may end it.
-        """
-        return await self._session.read(ListDeadlocks(), list[DeadlockView])
-
-    @verb
     async def graph(self, run: RunName, revision: int = 0) -> Graph:
         """Returns a run's DAG, now or at an earlier revision. Raises `NotFound`."""
         from titan.sdk.mutations import Graph
@@ -173,12 +95,6 @@ class Runs(RunSubmissions[M], RunChanges[M]):
             found += page.jobs
             if len(page.jobs) < LIST_PAGE_MAX:
                 return Graph(revision, tuple(found))
-
-    @verb
-    async def revisions(self, run: RunName) -> builtins.list[RevisionView]:
-        """Returns a run's edit history, newest first."""
-        run = await self._session.run_named(run, Pick.NEWEST)
-        return await self._session.read(ListRevisions(run=RunId(str(run))), list[RevisionView])
 
     @verb
     async def results(

@@ -9,24 +9,23 @@ from datetime import datetime
 from itertools import islice, takewhile
 from typing import Any, Final
 
+from titan.api.nouns import schedules
+from titan.api.operations.arguments import date_of, dates_of
+from titan.api.operations.verbs import M, verb
 from titan.api.schedules import (
     BackfillSchedule,
-    DeleteSchedule,
-    GetSchedule,
-    ListSchedules,
     PauseSchedule,
     ScheduledRun,
     ScheduleView,
     SetSchedule,
     TriggerSchedule,
 )
-from titan.api.tables import BackfillTimes
+from titan.api.tables import BackfillTimes, Dependent, ListDependents
 from titan.common.moments import Moment, check_moments, timestamp_of
 from titan.errors import InvalidSpec, NotFound, UserError
-from titan.sdk.caller import date_of, dates_of, owner
+from titan.sdk.caller import owner
 from titan.sdk.handles import AsyncRunHandle
-from titan.sdk.listing import selected
-from titan.sdk.nouns import M, Noun, starts_run, verb
+from titan.sdk.nouns import Noun, starts_run
 from titan.spec.dates import Day, Interval, Parameter
 from titan.spec.durations import Duration
 from titan.spec.inputs import scalars
@@ -35,23 +34,8 @@ from titan.spec.model import ScheduleSpec
 _PREVIEWED_MAX: Final = 100_000  # times of a backfill; finding them takes about a second
 
 
-class Schedules(Noun[M]):
+class Schedules(Noun[M], schedules.Schedules[M]):
     """The operations of `titan schedules`."""
-
-    @verb
-    async def list(
-        self, *, limit: int | None = None, state: str = "", pipeline: str = "", search: str = ""
-    ) -> builtins.list[ScheduleView]:
-        """Returns all schedules, sorted by name, without their history."""
-        found = await self._session.read_all(ListSchedules(), ScheduleView)
-        return selected(
-            "schedules list", found, limit=limit, state=state, pipeline=pipeline, search=search
-        )
-
-    @verb
-    async def get(self, name: str) -> ScheduleView:
-        """Returns a schedule with its recent history. Raises `NotFound`."""
-        return await self._session.read(GetSchedule(name=name), ScheduleView)
 
     @verb
     async def set(
@@ -107,23 +91,6 @@ class Schedules(Noun[M]):
         if "paused" in given and (await self.get(name)).is_paused != spec.paused:
             await self._session.write(PauseSchedule(name=name, is_paused=spec.paused))
         return revision
-
-    @verb
-    async def delete(self, name: str) -> bool:
-        """Deletes a schedule. Returns whether it existed. Runs that it started continue."""
-        return bool(await self._session.write(DeleteSchedule(name=name)))
-
-    @verb
-    async def pause(self, name: str, *, reason: str = "") -> bool:
-        """Pauses a schedule. Returns False if it was already paused. Raises `NotFound`."""
-        command = PauseSchedule(name=name, is_paused=True, reason=reason)
-        return bool(await self._session.write(command))
-
-    @verb
-    async def resume(self, name: str, *, reason: str = "") -> bool:
-        """Resumes a schedule. Missed runs follow its `catchup` policy. Raises `NotFound`."""
-        command = PauseSchedule(name=name, is_paused=False, reason=reason)
-        return bool(await self._session.write(command))
 
     @starts_run
     async def run(self, name: str, *, date: Day | None = None) -> AsyncRunHandle:
@@ -196,7 +163,8 @@ class Schedules(Noun[M]):
 
     async def _preview(self, pipeline: str, times: BackfillTimes) -> BackfillTimes:
         dates = tuple(dict.fromkeys(moment.date().isoformat() for moment in times))
-        times.dependents = tuple(await self._client.tables._dependents(pipeline, dates))
+        query = ListDependents(pipeline=pipeline, dates=dates)
+        times.dependents = tuple(await self._session.read(query, list[Dependent]))
         return times
 
     @verb

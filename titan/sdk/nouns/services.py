@@ -12,39 +12,32 @@ from typing import TYPE_CHECKING, Final
 
 from msgspec.structs import replace
 
-from titan.api.jobs import JobView
+from titan.api.nouns import services
+from titan.api.operations.declarations import PlannedChange
+from titan.api.operations.verbs import M, verb
 from titan.api.pipeline_commands import deploy_command
+from titan.api.rules import Can
 from titan.api.secrets import ListSecretTimes
 from titan.api.services import (
     DeployView,
-    ExitView,
     GetDeploy,
-    GetService,
-    GetServiceStatus,
     ListExits,
-    ListServiceRevisions,
-    ListServices,
     RedeployService,
     ScaleService,
     ServiceChange,
-    ServiceRevision,
     ServiceStatus,
     ServiceView,
-    StopService,
     StopServices,
 )
 from titan.api.volumes import ListVolumes, VolumeView
-from titan.common.moments import Moment, check_moments
 from titan.common.polling import Poll
 from titan.common.user_log import warn
 from titan.errors import Conflict, DeployFailed, NotFound, Unavailable, UserError
 from titan.ids import Digest, JobId, RunId, new_run_id
-from titan.limits import SERVICE_STABLE_MS, STOP_UNCONFIRMED_MS
+from titan.limits import SERVICE_STABLE_MS
 from titan.sdk.caller import owner
 from titan.sdk.handles import AsyncRunHandle
-from titan.sdk.listing import selected
-from titan.sdk.names import Pick, RunName
-from titan.sdk.nouns import M, Noun, starts_run, verb
+from titan.sdk.nouns import Noun, starts_run
 from titan.sdk.services import Plan, make_plan
 from titan.spec.dates import Parameter
 from titan.spec.durations import Duration, seconds_of
@@ -52,43 +45,11 @@ from titan.spec.durations import Duration, seconds_of
 if TYPE_CHECKING:
     from titan.pipeline_file.loader import LoadedPipeline
 
-_POLL_S: Final = 0.2
 _CANCELLED: Final = "cancelled"
 
 
-class Services(Noun[M]):
+class Services(Noun[M], services.Services[M]):
     """The operations of `titan services`."""
-
-    @verb
-    async def list(
-        self,
-        name: str = "",
-        run: RunName | None = None,
-        *,
-        unconfirmed: bool = False,
-        limit: int | None = None,
-    ) -> builtins.list[ServiceView]:
-        """Returns the active services with their health and addresses.
-
-        With `unconfirmed`, returns instead the stopped replicas whose processes may still run, because
-        their worker is offline.
-        """
-        run = await self._session.run_named(run, Pick.NEWEST)
-        query = ListServices(
-            name=name, run="" if run is None else str(run), unconfirmed=unconfirmed
-        )
-        found = await self._session.read(query, list[ServiceView])
-        return selected("services list", found, limit=limit)
-
-    @verb
-    async def get(self, name: str) -> ServiceView:
-        """Returns the service that this name currently resolves to. Raises `NotFound`."""
-        return await self._session.read(GetService(name=name), ServiceView)
-
-    @verb
-    async def status(self, name: str) -> ServiceStatus:
-        """Returns a service with all its replicas. Raises `NotFound`."""
-        return await self._session.read(GetServiceStatus(name=name), ServiceStatus)
 
     @starts_run
     async def deploy(
@@ -168,41 +129,7 @@ class Services(Noun[M]):
             name, action="rollback", revision=revision or 0, timeout=timeout
         )
 
-    @verb
-    async def history(
-        self,
-        name: str,
-        *,
-        limit: int | None = None,
-        since: Moment | None = None,
-        until: Moment | None = None,
-    ) -> builtins.list[ServiceRevision]:
-        """Returns the revisions of a service, newest first, as long as their runs are retained.
-
-        Raises `NotFound` if it has none and is not running.
-        """
-        check_moments(since=since, until=until)
-        found = await self._revisions(name)
-        if not found:
-            await self.status(name)
-        return selected("services history", found, limit=limit, since=since, until=until)
-
-    @verb
-    async def stop(self, name: str, run: RunName | None = None) -> JobView:
-        """Stops a service and everything it started, and returns its job. It is not restarted.
-
-        Without `run`, stops the deployed service and any pending replacement or, if none is deployed,
-        the service in the newest run that has it. Raises `NotFound`, or `Conflict` if the stop is
-        recorded but a replica may still run on an offline worker.
-        """
-        run = await self._session.run_named(run, Pick.ACTIVE)
-        found, job = await self._stop(name, run)
-        if left := await self.list(job, run, unconfirmed=True):
-            why = "; ".join(f"{one.name} is {one.reason}" for one in left)
-            raise Conflict(f"the stop is recorded, but {why}", reason="stop_unconfirmed")
-        return await self._session.job(job, found)
-
-    @verb
+    @PlannedChange(permission=Can.CHANGE_RUNS)
     async def stop_all(self, path: str | os.PathLike[str]) -> builtins.list[str]:
         """Stops the deployed services of a pipeline file together. Returns the names of those that ran."""
         loaded = await _load(path)
@@ -213,49 +140,9 @@ class Services(Noun[M]):
             if status.is_deployed and (why := _why_foreign(status, loaded)):
                 hint = f"stop services by name, such as: titan services stop {name}"
                 raise Conflict(why, hint=hint, reason="foreign_service")
-        stopped = list(await self._session.write(StopServices(names=names)))
+        stopped = list(await self._write(StopServices(names=names)))
         await self._await_exits(ListExits(names=names))
         return stopped
-
-    async def _revisions(self, name: str) -> builtins.list[ServiceRevision]:
-        return await self._session.read(ListServiceRevisions(name=name), list[ServiceRevision])
-
-    async def _stop(self, name: str, run: object | None) -> tuple[RunId, JobId]:
-        """Wait for the exits on the workers that are online, and return the service's run and job."""
-        stopped = await self._to_stop(name, run)
-        for found, job in stopped:
-            await self._session.write(StopService(run=found, job=job))
-        names = tuple(job for _, job in stopped)
-        await self._await_exits(ListExits(names=names, run="" if run is None else stopped[0][0]))
-        return stopped[-1]
-
-    async def _await_exits(self, query: ListExits) -> None:
-        """Wait until the workers have reported the exits, or are offline. Raises `Conflict`."""
-        left = await self._session.read(query, list[ExitView])
-        awaited = {one.attempt for one in left}
-        limit_ms = max((one.stop_ms for one in left), default=0) + STOP_UNCONFIRMED_MS
-        poll = Poll(_POLL_S, timeout_s=limit_ms / 1000)
-        while left:
-            if not await poll.again():
-                why = f"worker {left[0].worker} has not reported the exit of {left[0].job}"
-                raise Conflict(f"the stop is recorded, but {why}", reason="stop_unconfirmed")
-            left = [
-                one
-                for one in await self._session.read(query, list[ExitView])
-                if one.attempt in awaited
-            ]
-
-    async def _to_stop(self, name: str, run: object | None) -> builtins.list[tuple[RunId, JobId]]:
-        if run is None:
-            live = await self.list(name)
-            live = [view for view in live if view.name == name]
-            deployed = {view.version: (view.run, JobId(view.name)) for view in live if view.version}
-            if deployed:  # the candidate first, or it would take over
-                return [deployed[version] for version in sorted(deployed)]
-            if live:
-                return [(live[-1].run, JobId(live[-1].name))]
-        job = await self._session.job(name, run)
-        return [(job.run, job.id)]
 
     async def _running(self, names: Collection[JobId]) -> dict[JobId, ServiceStatus]:
         running = {}
@@ -366,7 +253,10 @@ class Services(Noun[M]):
 
     async def _until_steady(self, name: JobId, *, timeout: float) -> None:
         """A deploy that starts nothing has no rollout to judge its unchanged services."""
-        poll, why = Poll(_POLL_S, timeout_s=timeout + SERVICE_STABLE_MS / 1000), "it was stopped"
+        poll, why = (
+            Poll(services.POLL_S, timeout_s=timeout + SERVICE_STABLE_MS / 1000),
+            "it was stopped",
+        )
         with contextlib.suppress(NotFound):
             while not any(map(_is_steady, found := (await self.status(name)).replicas)):
                 if not await poll.again():
@@ -391,7 +281,7 @@ class Services(Noun[M]):
             ) from error
 
     async def _until_verdict(self, run: RunId) -> None:
-        poll = Poll(_POLL_S, timeout_s=None)  # the rollout has its own deadlines
+        poll = Poll(services.POLL_S, timeout_s=None)  # the rollout has its own deadlines
         while (view := await self._session.read(GetDeploy(run=run), DeployView)).status.startswith(
             "rolling"
         ):

@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from titan.api.cluster import GetRetention, Retention, SetRetention
-from titan.api.objects import ListStorageLocations, StorageLocation, UseStorage, bucket_settings
+from titan.api.nouns import cluster
+from titan.api.operations.verbs import M, verb
 from titan.api.retention import (
     ListPipelineRetention,
     PipelineRetention,
@@ -17,13 +18,11 @@ from titan.api.retention import (
 from titan.api.storage import PruneRuns, StorageView, budget_command
 from titan.errors import UserError
 from titan.ids import DEFAULT_NAMESPACE
-from titan.limits import DURATION_MS_MAX, OBJECT_PROBE_S
-from titan.sdk.nouns import M, Noun, verb
+from titan.limits import DURATION_MS_MAX
+from titan.sdk.nouns import Noun
 from titan.spec.durations import Duration, seconds_of
 from titan.wire.messages import (
-    BucketProbed,
     GetStorage,
-    ProbeBucket,
     ReadDone,
 )
 
@@ -113,7 +112,7 @@ class ClusterRetention(Noun[M]):
         return await self._session.read(ListPipelineRetention(), list[PipelineRetention])
 
 
-class ClusterStorage(Noun[M]):
+class ClusterStorage(Noun[M], cluster.ClusterStorage[M]):
     """The operations of `titan cluster storage`."""
 
     @verb
@@ -136,51 +135,6 @@ class ClusterStorage(Noun[M]):
                 self._session, "this would be the budget", instead=repr(self._client.namespace)
             )
         await self._session.write(budget_command(name, memory=memory, disk=disk))
-
-    @verb
-    async def locations(self) -> list[StorageLocation]:
-        """Returns where blobs are stored: the masters, then each bucket."""
-        return await self._session.read(ListStorageLocations(), list[StorageLocation])
-
-    @verb
-    async def use(
-        self,
-        location: str,
-        *,
-        endpoint: str = "",
-        region: str = "",
-        access_key: str = "",
-        secret_name: str = "",
-        ca: str = "",
-        min_size: int | str = 0,
-        migrate: bool = False,
-        adopt: bool = False,
-    ) -> None:
-        """Stores new blobs in `s3://bucket/prefix`, or on the `"masters"`. Existing blobs stay readable.
-
-        - `endpoint`, `ca`: the URL of an S3-compatible server, and PEM certificates to trust for it.
-        - `access_key`, `secret_name`: the key's ID, and the *name* of the secret that holds the key.
-          Without them, the masters use the AWS credential chain.
-        - `min_size`: smaller blobs stay on the masters.
-        - `migrate`: also move existing blobs, in the background.
-        - `adopt`: after a restore, take over the original cluster's objects.
-
-        Raises `UserError` if a master cannot write, read, list and delete in the bucket.
-        """
-        bucket = bucket_settings(
-            location,
-            endpoint=endpoint,
-            region=region,
-            access_key=access_key,
-            secret=secret_name,
-            ca=ca,
-        )
-        command = UseStorage(bucket=bucket, min_bytes=size_limit(min_size) or 0, migrate=migrate)
-        if bucket is not None:
-            probe = ProbeBucket(bucket=bucket, adopt=adopt)
-            found = await self._session.ask(probe, BucketProbed, slow_s=OBJECT_PROBE_S)
-            command = msgspec.structs.replace(command, store=found.store, verifies=found.verifies)
-        await self._session.write(command)
 
     @verb
     async def prune(self, *, older_than: Duration) -> int:

@@ -21,6 +21,8 @@ from titan.api.coordination import (
     KvView,
 )
 from titan.api.effects import CommitEffects
+from titan.api.operations.declarations import Lookup
+from titan.api.operations.verbs import M, verb
 from titan.api.waits import Wait
 from titan.errors import Conflict, ProtocolError, TimedOut
 from titan.limits import (
@@ -28,7 +30,7 @@ from titan.limits import (
     SAVER_BATCH_BYTES_MAX,
     SAVER_REQUESTS_AT_ONCE,
 )
-from titan.sdk.nouns import M, Noun, streams, verb
+from titan.sdk.nouns import Noun, streams
 from titan.sdk.store import Value, encode_value, ttl_ms_of
 from titan.sdk.store_arguments import ANY, AnyValue, Fence, fence
 from titan.sdk.task.waiting import Waiting
@@ -42,13 +44,13 @@ _KeyWrite = KvPut | KvCas | KvDelete
 class Store(Noun[M]):
     """The operations of `titan store`."""
 
-    @verb
+    @Lookup(flags={"after": ""})
     async def list(
         self, prefix: str = "", *, after: str = "", limit: int | None = None
     ) -> builtins.list[KvView]:
-        """Returns the keys that start with `prefix`, sorted, with their values.
+        """List the keys that start with a prefix, sorted, with their values.
 
-        To read them in pages, give a `limit`, and the last key of the previous page as `after`.
+        In Python, to read them in pages, give a `limit`, and the last key of the previous page as `after`.
         """
         return await self._session.read_all(KvList(prefix=prefix, after=after), KvView, limit=limit)
 

@@ -7,6 +7,11 @@ import contextlib
 from collections.abc import Mapping, Sequence
 from typing import Final
 
+from titan.api.nouns.users import as_not_found
+from titan.api.operations.declarations import Lookup
+from titan.api.operations.lists import matching, one_named
+from titan.api.operations.verbs import M, verb
+from titan.api.rules import Can
 from titan.api.security import (
     AccessTokenView,
     AddAccessToken,
@@ -19,15 +24,15 @@ from titan.api.security import (
 from titan.common.user_log import warn_caller
 from titan.errors import AccessDenied, UserError
 from titan.ids import DEFAULT_NAMESPACE
-from titan.sdk.access import JOINERS, _as_not_found, _limits, draw_join_token, user_command
-from titan.sdk.listing import one_named, selected
-from titan.sdk.nouns import M, Noun, verb
+from titan.sdk.access import JOINERS, _limits, draw_join_token, user_command
+from titan.sdk.nouns import Noun
 from titan.security.permissions import ROLES
 from titan.security.tokens import ACCESS, Token
 from titan.spec.durations import Duration, seconds_of
 from titan.spec.namespaces import ALL, read_roles
 from titan.spec.worker_policy import worker_policy
 
+_KEYS: Final = ("id", "about")
 _JOIN_TOKEN_S: Final = 24 * 3600
 _ACCESS_TOKEN_S: Final = 90 * 24 * 3600
 
@@ -35,13 +40,13 @@ _ACCESS_TOKEN_S: Final = 90 * 24 * 3600
 class Tokens(Noun[M]):
     """The operations of `titan tokens`."""
 
-    @verb
+    @Lookup(permission=Can.MANAGE_ACCESS)
     async def list(
         self, *, limit: int | None = None
     ) -> builtins.list[JoinTokenView | AccessTokenView]:
-        """Returns the join tokens and then the access tokens, without their secrets."""
+        """List the join tokens and then the access tokens, without their secrets."""
         found = await self._client.trust()
-        return selected("tokens list", [*found.tokens, *found.access], limit=limit)
+        return matching([*found.tokens, *found.access], limit=limit)
 
     @verb
     async def create(
@@ -126,15 +131,18 @@ class Tokens(Noun[M]):
         """Revokes a token, given its ID or name. Raises `NotFound`."""
         found = await self.list()
         if any(one.about == token for one in found):
-            token = one_named("tokens list", found, token).id
+            token = one_named("token", found, token, _KEYS).id
         is_join = any(one.id == token and isinstance(one, JoinTokenView) for one in found)
-        with _as_not_found():
+        with as_not_found():
             await self._session.write((RevokeJoinToken if is_join else RevokeAccessToken)(id=token))
 
-    @verb
+    @Lookup(permission=Can.MANAGE_ACCESS, flags={"token": "NAME"})
     async def get(self, token: str) -> JoinTokenView | AccessTokenView:
-        """Returns one of `list`, given its ID or name. Raises `NotFound`."""
-        return one_named("tokens list", await self.list(), token)
+        """Show one token, given its ID or name.
+
+        Raises `NotFound`.
+        """
+        return one_named("token", await self.list(), token, _KEYS)
 
     async def _is_new_user(self, user: str, *, is_limited: bool) -> bool:
         """Whether creating such an access token also creates its user."""

@@ -334,15 +334,15 @@ class Sender:
         with _logged("calls may still be running"):
             for results in list(self._runs):
                 if not task_attempt():
-                    await self._cluster.operations.cancel(results.run)
+                    await self._cluster.cancel(results.run)
                     continue
                 for name in list(results.pending):
-                    await self._cluster.operations.cancel(results.run, name)
+                    await self._cluster.cancel(results.run, name)
 
     async def _cancel_call(self, future: CallFuture[Any]) -> None:
         if future._run and not Future.done(future):
             with _logged(f"{future.job_id} may still be running"), contextlib.suppress(Conflict):
-                await self._cluster.operations.cancel(future._run, future.job_id)
+                await self._cluster.cancel(future._run, future.job_id)
 
     async def _show_output(self, echo: Echo) -> None:
         while True:

@@ -1,7 +1,5 @@
 """The base of every message, and how a connection begins."""
 
-from __future__ import annotations
-
 from typing import ClassVar, Final, Literal, NamedTuple
 
 import msgspec

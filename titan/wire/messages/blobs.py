@@ -1,7 +1,5 @@
 """Content-addressed files: what is missing, up and down."""
 
-from __future__ import annotations
-
 from titan.ids import Digest
 from titan.wire.messages.base import Message, RequestRules
 

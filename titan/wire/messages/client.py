@@ -1,7 +1,5 @@
 """Between clients and any master: writes, reads and watches."""
 
-from __future__ import annotations
-
 from typing import Any, ClassVar
 
 from titan.ids import AttemptId, Digest, JobId, RunId

@@ -1,9 +1,7 @@
 """The masters themselves: who they are, who leads, snapshots."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
-from typing import ClassVar
+from typing import ClassVar, Self
 
 from titan.limits import LACKING_FILES_MAX
 from titan.wire.messages.base import MasterInfo, Message, RequestRules
@@ -30,7 +28,7 @@ class LackingFiles(Message, frozen=True, kw_only=True, tag="cluster.lacking"):
         return self.is_cut and len(self.starts) < LACKING_FILES_MAX
 
     @classmethod
-    def of(cls, digests: Sequence[str], *, is_cut: bool = False) -> LackingFiles:
+    def of(cls, digests: Sequence[str], *, is_cut: bool = False) -> Self:
         """As many as fit into a message."""
         starts = frozenset(one[:16] for one in digests[:LACKING_FILES_MAX])
         return cls(starts=starts, is_cut=is_cut or len(digests) > LACKING_FILES_MAX)

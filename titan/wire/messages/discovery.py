@@ -1,7 +1,5 @@
 """Stable addresses of services: between the leader and workers that read version 7."""
 
-from __future__ import annotations
-
 import msgspec
 
 from titan.ids import AttemptId, JobId, RunId, WorkerId

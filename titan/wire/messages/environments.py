@@ -1,7 +1,5 @@
 """Listing and removing the environments that workers have built."""
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 from titan.wire.messages.base import Message, RequestRules

@@ -1,7 +1,5 @@
 """Running commands in jobs, and reproducing jobs elsewhere."""
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 import msgspec

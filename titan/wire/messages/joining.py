@@ -1,7 +1,5 @@
 """How a machine that is not known yet gets a certificate; see `titan/security`."""
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 from titan.wire.messages.base import Message, RequestRules

@@ -3,8 +3,6 @@
 Only who greets as a master gets keys: `titan/master/keys/exchange.py`.
 """
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 import msgspec

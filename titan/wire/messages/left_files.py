@@ -1,7 +1,5 @@
 """Downloading the large files that a job left on its worker."""
 
-from __future__ import annotations
-
 from typing import ClassVar, NamedTuple
 
 from titan.ids import AttemptId, JobId, RunId

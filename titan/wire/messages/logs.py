@@ -1,7 +1,5 @@
 """Reading the output of jobs."""
 
-from __future__ import annotations
-
 from titan.ids import AttemptId, JobId, RunId
 from titan.wire.messages.base import Message, RequestRules, Scoped
 

@@ -1,7 +1,5 @@
 """Direct transfers to and from object storage. Masters hand out presigned URLs, never credentials."""
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 from titan.ids import Digest

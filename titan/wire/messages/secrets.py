@@ -1,7 +1,5 @@
 """Carries secrets to the leader, which alone encrypts and decrypts them (`titan/master/keys`)."""
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 from titan.wire.messages.base import Message, RequestRules, Scoped

@@ -1,7 +1,5 @@
 """How people sign in by a provider of OpenID Connect; see `titan/master/sign_in`."""
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 from titan.wire.messages.base import Message, RequestRules, Scoped

@@ -1,7 +1,5 @@
 """Transient results: between the leader and workers that read version 7, and between those workers."""
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 from typing import ClassVar

@@ -1,7 +1,5 @@
 """What the leader tells workers about persistent volumes."""
 
-from __future__ import annotations
-
 import msgspec
 
 from titan.ids import AttemptId, Digest

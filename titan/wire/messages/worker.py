@@ -1,7 +1,5 @@
 """Between workers and the leader."""
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 import msgspec

@@ -3,7 +3,6 @@ Query parameters:
   after: Cursor from `next` of the previous page.
   search: Only names that contain this text, in upper or lower case.
   after_ms: Start of the time range.
-  agent_run_id: Filter by agent run.
   at: Graph revision to return.
   attempt: Attempt to read. Defaults to the latest.
   back_ms: Length of the time range.
@@ -26,11 +25,9 @@ Query parameters:
   label: Filter by `key` or `key=value`. Repeat to require several.
   length: Return only this many bytes from the start.
   limit: Maximum number of items. A list treats a value below 1 as 1, and not as unlimited.
-  allow_two_writers: Accept that the volume's last writer may still be running on an offline worker.
   listen: Address at which Caddy listens.
   marks: Keep the marks that distinguish stderr from stdout.
   name: Filter by pipeline name.
-  number: Filter by notification number.
   object: Filter by object name.
   offset: Position to start from.
   origin: "`manual`, `schedule`, `backfill`, `trigger`, `parent`, `task` or `rerun`, optionally followed by `:NAME`; or `detached` or `not-detached`."
@@ -58,7 +55,6 @@ Query parameters:
   timezone: IANA time zone.
   to: Destination of the backups, or of the redirect after sign-in.
   date: The date that a run is for, as `2026-01-31`. A filter also takes ranges and lists, as `2026-01-01..2026-01-07,2026-01-31`.
-  unconfirmed: List instead the stopped replicas that may still run on an offline worker.
   until: Last date, as `2026-01-31`.
   until_ms: End of the time range.
   version: Version of the saved pipeline.

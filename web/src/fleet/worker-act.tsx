@@ -4,7 +4,7 @@ import { useState } from "react";
 import type { WorkerView } from "../api/types";
 import { useLive } from "../state/live";
 import { Confirm } from "../ui/confirm";
-import { useDryRun } from "../ui/dry-run";
+import { type Plan, useDryRun } from "../ui/dry-run";
 
 export type Order = "cordon" | "uncordon" | "drain" | "shut down";
 
@@ -46,7 +46,7 @@ export function WorkerAct({ worker, order, onClose }: Props) {
   const takesTime = order === "drain" || order === "shut down";
   const isReady = !takesTime || (seconds.trim() === "" ? order === "drain" : Number(seconds) >= 0);
   const path = `/api/v1/workers/${encodeURIComponent(worker.id)}/mode`;
-  const plan = useDryRun("POST", path, { ...bodyOf(order, ""), dry_run: true });
+  const plan = useDryRun<Plan>("POST", path, { ...bodyOf(order, ""), dry_run: true });
   return (
     <Confirm
       title={`${verb} ${name}?`}
@@ -54,7 +54,7 @@ export function WorkerAct({ worker, order, onClose }: Props) {
       isDanger={takesTime}
       isReady={isReady}
       plan={plan}
-      act={() => client.change("POST", path, bodyOf(order, seconds))}
+      act={() => client.change("POST", path, { ...bodyOf(order, seconds), if_plan: plan.answer?.plan ?? "" })}
       onClose={onClose}
     >
       <p>{ABOUT[order]}</p>

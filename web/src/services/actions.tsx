@@ -5,7 +5,7 @@ import type { ServiceRevision, ServiceStatus, ServiceView } from "../api/types";
 import { useLive } from "../state/live";
 import { Allowed } from "../ui/allowed";
 import { Confirm } from "../ui/confirm";
-import { useDryRun } from "../ui/dry-run";
+import { type Plan, useDryRun } from "../ui/dry-run";
 import { serviceApi } from "./words";
 
 interface Props {
@@ -59,12 +59,14 @@ export function Restart({ name, onClose, onStarted }: { readonly name: string; r
 export function Stop({ name, run, replicas, onClose }: { readonly name: string; readonly run: string; readonly replicas: readonly ServiceView[]; readonly onClose: () => void }) {
   const { client } = useLive();
   const [isDeployed] = useState(replicas.some((one) => one.version !== ""));
-  const deployed = useDryRun("POST", "/api/v1/services/stop", isDeployed ? { names: [name], dry_run: true } : null);
+  const deployed = useDryRun<Plan>("POST", "/api/v1/services/stop", isDeployed ? { names: [name], dry_run: true } : null);
   const path = `/api/v1/runs/${run}/services/${encodeURIComponent(name)}/stop`;
-  const ofRun = useDryRun("POST", path, isDeployed ? null : { dry_run: true });
-  const act = () => (isDeployed ? client.change("POST", "/api/v1/services/stop", { names: [name] }) : client.change("POST", path));
+  const ofRun = useDryRun<Plan>("POST", path, isDeployed ? null : { dry_run: true });
+  const plan = isDeployed ? deployed : ofRun;
+  const if_plan = plan.answer?.plan ?? "";
+  const act = () => (isDeployed ? client.change("POST", "/api/v1/services/stop", { names: [name], if_plan }) : client.change("POST", path, { if_plan }));
   return (
-    <Confirm title={`Stop ${name}?`} verb="Stop" plan={isDeployed ? deployed : ofRun} onClose={onClose} act={act}>
+    <Confirm title={`Stop ${name}?`} verb="Stop" plan={plan} onClose={onClose} act={act}>
       Its volumes are kept.
     </Confirm>
   );

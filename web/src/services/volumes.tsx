@@ -7,7 +7,7 @@ import { runPath } from "../paths";
 import { useLive } from "../state/live";
 import { Allowed } from "../ui/allowed";
 import { Confirm } from "../ui/confirm";
-import { useDryRun } from "../ui/dry-run";
+import { type Plan, useDryRun } from "../ui/dry-run";
 import { editedOf } from "../ui/edited";
 import { Panel, StateBadge } from "../ui/parts";
 import { RelativeTime } from "../ui/relative-time";
@@ -96,13 +96,13 @@ function Question({ volume, action, onClose }: { readonly volume: VolumeView; re
   const path = `/api/v1/volumes/${encodeURIComponent(volume.name)}`;
   const risk = useRisk(volume);
   const stop = volume.run !== "";
-  const plan = useDryRun("DELETE", `${path}?dry_run=true`, action === "delete" ? {} : null);
+  const plan = useDryRun<Plan>("DELETE", `${path}?dry_run=true`, action === "delete" ? {} : null);
   const stops = ` ${interruption(volume)}`;
   if (action === "schedule") return <Schedule volume={volume} onClose={onClose} />;
   if (action === "folders") return <Folders volume={volume} onClose={onClose} />;
   if (action === "delete") {
     return (
-      <Confirm title={`Delete ${volume.name}?`} verb="Delete" plan={plan} isReady={risk.isSettled} onClose={onClose} act={() => client.change("DELETE", `${path}?allow_two_writers=${risk.isAccepted}`)}>
+      <Confirm title={`Delete ${volume.name}?`} verb="Delete" plan={plan} isReady={risk.isSettled} onClose={onClose} act={() => client.change("DELETE", `${path}?allow_two_writers=${risk.isAccepted}&if_plan=${plan.answer?.plan ?? ""}`)}>
         <div className="stack">
           <p>{volume.used_ms > 0 && `A job last got it on ${dateTime(volume.used_ms)}. `}Jobs that name it get an empty volume.</p>
           {risk.question}

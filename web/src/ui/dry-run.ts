@@ -11,6 +11,12 @@ export interface DryRun<T> {
   readonly problem: string;
 }
 
+/** The answer of a change that has a plan. Sent back as `if_plan`, it refuses the change once the plan is out of date. */
+export interface Plan {
+  readonly effects: readonly string[];
+  readonly plan: string;
+}
+
 /** With a `body` of null, nothing is asked yet. */
 export function useDryRun<T>(method: Method, path: string, body: object | null = {}): DryRun<T> {
   const { client } = useLive();
