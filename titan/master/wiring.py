@@ -320,6 +320,7 @@ class Master:
             state=lambda: term.state,
             status=lambda: raft.status,
             own=self.status.troubles,
+            peers=tuple(self.config.peers),
             workers=lambda: term.fleet.workers,
             storage=self.storage.views,
             storage_users=self.storage.warnings,

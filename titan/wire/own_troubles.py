@@ -32,7 +32,6 @@ SHARED_USER: Final = (
 )
 INSTALLATION: Final = "installation"  # the users of its jobs cannot read Titan or Python
 FILES: Final = "files"  # a master has found bad copies of blobs, or cannot fetch some
-PEERS: Final = "peers"  # those of a new cluster have not all joined
 Validity: TypeAlias = tuple[datetime.datetime, datetime.datetime]  # from, until
 
 

@@ -28,9 +28,10 @@ from titan.master.leader.lost_blobs import LostBlobWatch
 from titan.master.leader.services import LeaderService
 from titan.master.peers.connections import Peers
 from titan.master.peers.original import rival
+from titan.security.install_line import FOR_PEERS
 from titan.spec.notify import CERTIFICATE, DISK_FULL, MASTER_DOWN, PROBLEM, STORAGE
 from titan.wire.messages import MasterInfo, OwnTrouble, Welcome
-from titan.wire.own_troubles import FILES, PEERS
+from titan.wire.own_troubles import FILES
 
 CAPTURED_WORDS: Final = (
     "has served a restored copy of this cluster and no longer obeys this one; stop one of the two "
@@ -93,6 +94,7 @@ class ClusterProblems:
     storage: Callable[[], list[StorageView]]
     storage_users: Callable[[], Mapping[str, str]]  # by budget; it names other namespaces
     service_errors: Callable[[], tuple[str, ...]]
+    peers: tuple[str, ...] = ()  # of this master's --peers
     captured: Callable[[], Iterable[str]] = tuple
     history: Callable[[], Iterable[tuple[str, str]]] = tuple  # of the archive: namespace and cause
     original: Callable[[], str] = str  # the address of the original that this copy holds runs for
@@ -185,6 +187,10 @@ class ClusterProblems:
             elif reason is not Unready.STARTING:
                 cause = f"not a voter yet: {reason.words}"
                 yield Problem(AttentionKind.MASTER, address, cause, _STATUS)
+        if any(token.about == FOR_PEERS for token in self.state().trust.tokens.values()):
+            cause = "has not joined this new cluster; if it has one already, this is a second one"
+            for peer in sorted(set(self.peers) - {*status.voters, *status.learners}):
+                yield Problem(AttentionKind.MASTER, peer, cause, ("tokens", "create", "master"))
         if self.rival is not None:
             yield Problem(AttentionKind.MASTER, SPLIT, self._split_words(self.rival), _STATUS)
         if leader := self.original():
@@ -336,8 +342,6 @@ def _of_machine(troubles: Iterable[OwnTrouble]) -> Iterator[Problem]:
             yield Problem(AttentionKind.DISK, one.about, one.what, _STORAGE, DISK_FULL)
         elif one.kind == FILES:
             yield Problem(AttentionKind.DISK, one.about, one.what, _STATUS)
-        elif one.kind == PEERS:
-            yield Problem(AttentionKind.MASTER, one.about, one.what, ("tokens", "create", "master"))
         elif one.kind == CERTIFICATE:
             yield Problem(AttentionKind.CERTIFICATE, one.about, one.what, _CA, CERTIFICATE)
         else:

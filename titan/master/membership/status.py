@@ -24,7 +24,6 @@ from titan.master.process.public_url import PublicUrl
 from titan.master.state.replica import Replica
 from titan.master.storage.monitor import StorageMonitor
 from titan.master.traces.exporter import Traces
-from titan.security.install_line import FOR_PEERS
 from titan.wire.floor import FLOOR
 from titan.wire.messages import (
     ClusterInfo,
@@ -32,7 +31,7 @@ from titan.wire.messages import (
     MasterInfo,
     OwnTrouble,
 )
-from titan.wire.own_troubles import PEERS, OwnTroubles, Validity
+from titan.wire.own_troubles import OwnTroubles, Validity
 
 if TYPE_CHECKING:
     from titan.security.credentials import Credentials
@@ -149,15 +148,7 @@ class MasterStatus:
     def troubles(self) -> tuple[OwnTrouble, ...]:
         """A full disk, bad files, or certificates that expire soon."""
         of_machine = self._troubles.look() if self.is_real else ()
-        return (*of_machine, *self.files.troubles(self.config.listen), *self._absent_peers())
-
-    def _absent_peers(self) -> Iterator[OwnTrouble]:
-        if any(token.about == FOR_PEERS for token in self.replica.state.trust.tokens.values()):
-            for peer in sorted(set(self.config.peers) - set(self.member.masters())):
-                what = (
-                    "has not joined this new cluster; if it has one already, this is a second one"
-                )
-                yield OwnTrouble(kind=PEERS, about=peer, what=what)
+        return (*of_machine, *self.files.troubles(self.config.listen))
 
     def _certificates(self) -> Iterator[tuple[str, Validity]]:
         if self.credentials is not None and self.credentials.exist:
