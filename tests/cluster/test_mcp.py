@@ -392,8 +392,8 @@ async def _approves_only_what_it_has_listed(client: Client, cluster: Cluster) ->
     await cluster.client.gates.approve("ok", by="ann", answers={"amount": 1000})
     await waiting()
     answer = await client.call_tool("approve_hitl_gate", {"gate_id": "DAG-ok"})
-    assert "pending in several runs" in answer.content[0].text
-    for run, refusal in (("", "pending in several runs"), (first, "amount is now 1000")):
+    assert "waits in 2 runs" in answer.content[0].text
+    for run, refusal in (("", "waits in 2 runs"), (first, "amount is now 1000")):
         answer = await client.call_tool("approve_hitl_gate", {"gate_id": "ok", "run_id": run})
         assert refusal in answer.content[0].text
     await say(client, "list_gates")

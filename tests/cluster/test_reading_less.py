@@ -72,7 +72,7 @@ async def test_the_logs_of_a_run_need_no_query_for_each_job(shared, monkeypatch,
     await run.wait()
     asked, get_job = [], shared.client._session.job
     monkeypatch.setattr(shared.client._session, "job", lambda *a: asked.append(a) or get_job(*a))
-    only = {"grep": "2", "since": 1, "until": None, "tail": 1}
+    only = {"grep": "2", "since": "1h", "until": None, "tail": 1}
     await _print_all(shared.client, run.id, only, jobs=await run.jobs())
     assert capfd.readouterr().out == "a: 12\nb: 12\n"
     assert not asked

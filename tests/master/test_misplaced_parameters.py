@@ -50,7 +50,7 @@ async def test_a_reason_is_recorded_and_other_arguments_are_refused(shared, send
     run = await client.pipelines.run("p")
     for path, body in (
         (f"runs/{run}/cancel", {"job": "a"}),
-        (f"runs/{run}/cancel", {"dry_run": True}),
+        (f"runs/{run}/pause", {"dry_run": True}),
         (f"runs/{run}/cancel", {"clean_up": "yes"}),
         (f"runs/{run}/cancel", {"if_state": "PENDING"}),
         ("schedules/p/pause", {"until": "2h"}),

@@ -186,6 +186,8 @@ class Session(Cluster, Caller):
         """As `namespace`, but a user's default is known only once the session has connected."""
         return self.transport.namespace or DEFAULT_NAMESPACE
 
+    nameless = "unknown"
+
     @property
     def owner(self) -> str:
         return caller.owner()

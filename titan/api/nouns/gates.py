@@ -174,7 +174,7 @@ class Gates(Noun[M]):
         )
 
     async def _decide(self, gate: GateView, *, by: str | None, **decision: Any) -> Decided:
-        name = by or self._session.owner or "unknown"
+        name = by or self._session.owner or self._session.nameless
         command = DecideGate(run=gate.run, gate=gate.id, by=name, **decision)
         return Decided(gate.run, gate.id, *await self._write(command))
 

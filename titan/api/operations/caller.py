@@ -6,7 +6,7 @@ __lazy_modules__ = ["titan.api.commands", "titan.api.plans"]
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, TypeAlias, TypeVar
 
 import msgspec
 
@@ -39,6 +39,8 @@ class Caller(ABC):
     """One person or program in one namespace. The masters check the rights for each read and write."""
 
     who: str  # what the caller says of itself, for the audit log
+
+    nameless: ClassVar[str] = ""  # stands for an empty `owner` where a name is required
 
     @property
     @abstractmethod

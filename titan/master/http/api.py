@@ -296,7 +296,7 @@ class Api:
         """As `write`, also for a change of secrets, whose command the leader makes."""
         if isinstance(message, ClientCommand):
             return await self.write(message, key=key)
-        if key:
+        if key and isinstance(message, PutSecret):
             client = self._client(key, part=0)
             message = msgspec.structs.replace(message, client=client, request=self._what)
         async with asyncio.timeout(WRITE_TIMEOUT_S):

@@ -97,9 +97,9 @@ async def _look_up(
 ) -> Any:
     page = {name: sent[name] for name in ("limit", operation.cursor) if operation.page}
     caller = HttpCaller(api, changes=False, page=page)
-    # A form sends its empty fields too.
-    filters = {name: value for name, value in arguments.items() if value != ("",)}
-    found = await declared.function(declared.noun(caller), **filters)
+    if arguments.get("dates") == ("",):  # `date=` selects every date, and not none.
+        del arguments["dates"]
+    found = await declared.function(declared.noun(caller), **arguments)
     return Page(found, caller.next) if get_origin(declared.result) is list else found
 
 
