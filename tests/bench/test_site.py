@@ -27,9 +27,11 @@ from titan import limits
 from titan.api.activity import SearchJobs, SearchRuns
 from titan.api.attention import GetAttention
 from titan.api.blockers import ListDeadlocks
+from titan.api.commands import encode_command
 from titan.api.jobs import GetJob, ListJobs
 from titan.api.names import MatchName
 from titan.api.pipelines import ListPipelines, SavePipeline
+from titan.api.plans import PlanChange
 from titan.api.queries import KINDS
 from titan.api.repairs import PlanRepair, Repair
 from titan.api.runs import CancelRun, ListRuns, SubmitRun
@@ -209,6 +211,8 @@ def all_work(site: Site) -> dict:
     works |= {
         type(service).__name__: service.tick for service in master._leader_services(site.term)
     }
+    plan = PlanChange(command=encode_command(CancelRun(run=UNSERVED)))
+    works["PlanChange"] = partial(master.reads.read, Read(query=encode(plan)), LOCAL)
     usage = GetUsage(namespaces=("none",))
     works["/usage"] = partial(usage_report, master.history, usage, now_ms=site.term.now_ms())
     works["GetAttention"] = partial(site.term.look_at_attention, ("default", "team1"))
@@ -236,7 +240,7 @@ async def check_growth(site: Site, grow, *, rows: int, allowed: dict[str, int]) 
 
 
 async def test_every_query_and_leader_service_is_measured(varied_site):
-    assert set(KINDS) == {*views._READERS, GetUsage}
+    assert set(KINDS) == {*views._READERS, GetUsage, PlanChange}
     refused = set(views._READERS)  # a refusal could hide a loop
     for query in map(example, views._READERS):
         with contextlib.suppress(NotFound, UserError):

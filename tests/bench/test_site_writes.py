@@ -17,7 +17,7 @@ from titan.api.commands import ENTRY_FORMAT, Entry, Proposal, encode_entry
 from titan.api.namespaces import RemoveNamespace
 from titan.api.pipeline_changes import ApplyPipelineChanges, StagePipelineChanges
 from titan.api.pipelines import SavePipeline
-from titan.api.runs import AddJobs, SubmitRun
+from titan.api.runs import AddJobs, CancelRun, DeleteRun, SubmitRun
 from titan.api.schedules import FireSchedule, SetSchedule
 from titan.api.security import AddAccessToken, HandOver, RemoveUser, RevokeAccessToken, SetUser
 from titan.api.triggers import DeleteTrigger, SetTriggers
@@ -73,6 +73,8 @@ def cases(driver: MachineDriver, size: int) -> list[Proposal]:
         SetTriggers(pipeline="p2", triggers={"t": TriggerSpec(on="key", what="k")}),
         DeleteTrigger(name="p3.t"),
         *(AddJobs(run=run_id_of(n), jobs=(job(f"web{n}", type="service"),)) for n in (9, 2)),
+        CancelRun(run=run_id_of(5)),
+        DeleteRun(run=run_id_of(5)),
         SetUser(name="eve", may=()),
         AddAccessToken(id="t", digest=bytes(32), owner="ann", valid_ms=1000),
         RevokeAccessToken(id="t"),

@@ -48,7 +48,8 @@ PLANS = {
 }
 # The recorder has none of these, or cannot apply them. `tests/cluster/test_plans.py` has them.
 ELSEWHERE = {
-    "channels.delete", "objects.close", "secrets.set", "volumes.adopt", "volumes.delete",
+    "channels.delete", "objects.close", "runs.delete",
+    "secrets.set", "volumes.adopt", "volumes.delete",
     "volumes.delete_folder", "volumes.restore",
 }  # fmt: skip
 

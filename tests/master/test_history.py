@@ -39,7 +39,7 @@ from titan.api.notes import AddNote
 from titan.api.pipelines import SavePipeline, SubmitSaved
 from titan.api.repairs import PlanRepair, Repair
 from titan.api.retention import SetNamespaceRetention, SetPipelineRetention
-from titan.api.runs import CancelRun, GetRun, ListRuns, RetryJob, SubmitRun
+from titan.api.runs import CancelRun, DeleteRun, GetRun, ListRuns, RetryJob, SubmitRun
 from titan.api.schedules import GetSchedule, SetSchedule, TriggerSchedule
 from titan.api.storage import PruneRuns
 from titan.api.usage import GetUsage
@@ -829,3 +829,20 @@ async def test_segments_that_nobody_reads_are_missed_and_found_again(
         await wait_until(named, lambda found: found == files.keys(), timeout_s=20)
         archive.files = files
         await wait_until(named, lambda found: not found, timeout_s=20)
+
+
+@pytest.mark.parametrize("age_days", [0, 32])
+async def test_one_archived_run_is_deleted_with_or_without_its_files(
+    archive: Archive, age_days: int
+) -> None:
+    runs = [RunId(f"r-{number}") for number in range(3)]
+    for run in runs:
+        archive.do(SubmitRun(run=run, name="x", jobs=(job("a"),)), namespace="team")
+        archive.do(CancelRun(run=run), namespace="team")
+    await archive.writer.archive(runs)
+    archive.wait(age_days * DAY_MS)
+    await archive.lead()
+    assert not (await write(archive, DeleteRun(run=runs[1]), "other")).rejected
+    assert sorted(await archive.ids("team")) == runs
+    assert not (await write(archive, DeleteRun(run=runs[1]), "team")).rejected
+    assert (sorted(await archive.ids("team")), archive.state.runs) == ([runs[0], runs[2]], {})

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import ClassVar, Final
 
 import msgspec
 
@@ -108,6 +108,16 @@ class CancelRun(ClientCommand, frozen=True, kw_only=True, tag="run.cancel"):
     run: RunId
     reason: Since8[str] = ""  # for the audit log
     clean_up: Since11[bool] = False  # wake suspended tasks, so that their compensations run
+
+
+class DeleteRun(ClientCommand, frozen=True, kw_only=True, tag="run.delete"):
+    """Delete a finished top-level run with its sub-runs. The leader deletes an archived one first."""
+
+    growth = Growth.NONE
+    is_long = True
+    rules = Rules(Can.OPERATE, RUN, Audit("run", "{cmd.run}"))
+    since: ClassVar[int] = 13
+    run: RunId
 
 
 class CancelJob(ClientCommand, frozen=True, kw_only=True, tag="job.cancel"):

@@ -24,10 +24,10 @@ from titan.api.pauses import PauseRun, PauseStarts
 from titan.api.repair_batches import RepairProgress
 from titan.api.repairs import Repaired, RepairView
 from titan.api.rules import Can
-from titan.api.runs import CancelRun
+from titan.api.runs import CancelRun, DeleteRun
 from titan.common.user_log import warn_caller
 from titan.errors import UserError
-from titan.ids import JobId
+from titan.ids import JobId, RunId
 
 
 class RunChanges(Noun[M]):
@@ -214,6 +214,22 @@ class RunChanges(Noun[M]):
             before_change=before_change,
             on_progress=on_progress,
         )
+
+    @PlannedChange(
+        "DELETE /runs/{run}",
+        Can.OPERATE,
+        done="run {result} is deleted",
+        confirms=True,
+        tool="plan_delete_run",
+    )
+    async def delete(self, run: RunName) -> str:
+        """Delete a finished run with its sub-runs, logs and artifacts.
+
+        Returns the run's ID. Raises `NotFound`, or `Conflict` if it has not finished.
+        """
+        run = RunId(await self._session.existing_run(run, Pick.ONLY))
+        await self._write(DeleteRun(run=run))
+        return run
 
     @verb
     async def undo(self, run: RunName, revision: int = 0) -> int:

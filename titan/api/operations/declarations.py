@@ -101,7 +101,8 @@ class ChangeOperation(Operation, frozen=True, kw_only=True):
 
     - `answer`: the route's JSON.
     - `signer`: the field of the body in which a caller of an insecure cluster says who it is.
-    - `ignored`: further fields that the body may have, with their types, so that one form serves two routes.
+    - `ignored`: further fields that the body may have, with their types, so that one form serves two
+      routes.
     - `done`: what the command says, as a format of the arguments, `result` and `here`. With it, the command
       needs no code. `unchanged` takes its place if the verb returns False.
     """

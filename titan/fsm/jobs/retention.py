@@ -28,7 +28,7 @@ from titan.api.retention import (
     SetNamespaceRetention,
     SetPipelineRetention,
 )
-from titan.api.runs import SubmitRun
+from titan.api.runs import DeleteRun, SubmitRun
 from titan.api.states import RunState
 from titan.fsm.budgets import debits
 from titan.fsm.channels import telling
@@ -414,6 +414,30 @@ def prune(turn: Turn, namespace: str, *, until_ms: int) -> None:
             return
         if not _is_called(state, state.runs[name]):
             room -= _delete(turn, state.runs[name], room=room, limit="prune")
+
+
+@handles(DeleteRun)
+def delete_run(state: State, cmd: DeleteRun, at: Stamp) -> Outcome:
+    """Delete a run as retention would. One that is not in memory needs nothing more."""
+    turn = Turn(state, at)
+    if (run := state.runs.get(cmd.run)) is not None:
+        if refusal := why_not_deleted(state, run):
+            return refusal
+        remove_family(turn, run)
+    return turn.done()
+
+
+def why_not_deleted(state: State, run: Run) -> Rejected | None:
+    if run.parent_run:
+        return Rejected(
+            "not_ready", f"run {run.id} is a sub-run; delete its parent, {run.parent_run}"
+        )
+    family = (state.runs[name] for name in state.families.get(run.id, ()))
+    if live := next((member for member in (run, *family) if not member.ended_ms), None):
+        return Rejected("not_ready", f"run {live.id} has not finished; wait for it, or cancel it")
+    if run.id in state.unsettled or _is_called(state, run):
+        return Rejected("not_ready", f"run {run.id} is still passing on its results; try again")
+    return None
 
 
 def prune_archive(turn: Turn, namespace: str, *, until_ms: int) -> int:

@@ -30,11 +30,11 @@ from titan.api.history import (
 from titan.api.pipelines import SubmitSaved
 from titan.api.repairs import RepairRun
 from titan.api.retention import HistoryCut
-from titan.api.runs import StageJobs, SubmitRun
+from titan.api.runs import DeleteRun, StageJobs, SubmitRun
 from titan.api.services import DeployServices, RedeployService
 from titan.api.states import JobState
 from titan.api.storage import PruneRuns
-from titan.errors import Conflict, TitanError
+from titan.errors import Conflict, TitanError, Unavailable
 from titan.fsm.activity.cells import Cells, fold
 from titan.fsm.activity.summaries import summary
 from titan.fsm.archive import restoring
@@ -281,6 +281,9 @@ class SegmentWriter:
         """Commit a client's command that may be about archived runs."""
         if isinstance(command, PruneRuns):
             return await self._prune(command, commit, namespace=namespace)
+        if isinstance(command, DeleteRun):
+            await self._delete_archived(command.run, namespace=namespace)
+            return await commit()
         old = self._old_id(command)
         archived = await self._archived(old, namespace=namespace)
         if archived and not (isinstance(command, SubmitRun) and gives_way(archived, command)):
@@ -310,6 +313,16 @@ class SegmentWriter:
                 hint = "start a new run with `titan run`"
                 raise Conflict(closed_words(run, why), hint=hint, reason="archived")
         return await commit()
+
+    async def _delete_archived(self, run: RunId, *, namespace: str) -> None:
+        """Rewrite its segment without it, which also works once its files have expired."""
+        if (archived := await Reading(self.store, namespace).find(run)) is None:
+            return
+        if (root := archived.found.head.root) != run:
+            raise Conflict(f"run {run} is a sub-run; delete {root}", reason="not_ready")
+        if (segment := self.store.replica.state.segments.get(archived.found.segment)) is None:
+            raise Unavailable(f"the archive of run {run} is being rewritten")
+        await self.delete(segment, {run}, cuts=())
 
     async def _archived(self, run: str, *, namespace: str) -> Run | None:
         """In doubt it raises, so that nothing runs twice."""

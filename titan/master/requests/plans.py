@@ -24,7 +24,7 @@ from titan.api.plans import Plan, PlanChange, plan_id
 from titan.api.repair_batches import affected_by
 from titan.api.repairs import PlanRepair, Repair, RepairPlan, RepairRun, repair_words, run_title
 from titan.api.rules import Can, counted
-from titan.api.runs import CancelJob, CancelRun, RetryJob
+from titan.api.runs import CancelJob, CancelRun, DeleteRun, GetRun, RetryJob, RunView
 from titan.api.schedules import DeleteSchedule, GetSchedule, ScheduleView
 from titan.api.secrets import ListSecrets, RemoveSecret, SecretView
 from titan.api.security import ListOwned, OwnedView, RemoveUser
@@ -52,6 +52,7 @@ from titan.api.workers import (
 from titan.errors import Conflict, NotFound, UserError
 from titan.fsm.cluster import definition_plan
 from titan.fsm.dates.superseded import leads_to_table
+from titan.fsm.jobs.retention import why_not_deleted
 from titan.master.history.reading import Reading
 from titan.security.permissions import Principal, need
 from titan.spec.byte_sizes import format_size
@@ -123,6 +124,22 @@ async def _of_cancel(command: CancelRun | CancelJob, reading: Reading) -> list[s
         action="cancel", runs=(command.run,), jobs=jobs, clean_up=command.clean_up and not jobs
     )
     return _repair_effects(await _repair_plan(reading, repair))
+
+
+@_effects.register
+async def _of_deletion(command: DeleteRun, reading: Reading) -> list[str]:
+    view: RunView = await reading.answer(GetRun(run=command.run))
+    state = reading.whole
+    if why := why_not_deleted(state, state.runs[view.id]):
+        raise Conflict(why.why, reason=why.code)
+    jobs = counted(sum(view.jobs.values()), "job")
+    text = f"This deletes run {view.id} ({view.name}) with {jobs}, their logs and their artifacts."
+    subruns = _naming("Its sub-runs go too: {}.", list(state.families.get(view.id, ())))
+    return [
+        Facts(text, (view.id, view.revision, view.ended_ms)),
+        *subruns,
+        "Reports of usage no longer count it.",
+    ]
 
 
 @_effects.register

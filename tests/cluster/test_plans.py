@@ -1,0 +1,166 @@
+"""Plans, and the deletion of a run, through each front end of a real cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+
+import pytest
+
+from tests.cluster.cluster import titan
+from titan.errors import AccessDenied, Conflict, NotFound
+from titan.mcp.server import TitanServer
+from titan.mcp.service import Limits, Service
+from titan.sdk import AsyncClient, TitanClient, TitanJob
+
+pytestmark = pytest.mark.cluster
+
+CHANGES = {"X-Titan-Request": "1"}
+
+
+async def finished(client, name="etl", command="echo hi"):
+    run = await client.runs.submit(name, [TitanJob("a", command=command)])
+    await run.wait()
+    return run.id
+
+
+async def test_each_front_end_deletes_a_run_after_the_same_plan(shared):
+    client = shared.client
+    runs = [await finished(client, f"etl-{number}") for number in range(4)]
+    plans = [await client.runs.delete.plan(run) for run in runs]
+    assert plans[0].effects[0] == (
+        f"This deletes run {runs[0]} (etl-0) with 1 job, their logs and their artifacts."
+    )
+
+    def in_blocking_client():
+        with TitanClient(shared.addresses) as blocking:
+            plan = blocking.runs.delete.plan("etl-0")
+            return plan.id, plan.apply()
+
+    assert await asyncio.to_thread(in_blocking_client) == (plans[0].id, runs[0])
+
+    masters = {"TITAN_MASTERS": shared.addresses[0]}
+    code, _, said = await titan("runs", "delete", "etl-1", env=masters)
+    assert (code, plans[1].effects[0] in said) == (2, True)
+    code, out, _ = await titan("runs", "delete", "etl-1", "--if-plan", plans[1].id, env=masters)
+    assert (code, out) == (0, f"run {runs[1]} is deleted\n")
+
+    url = f"http://{shared.masters[0].http}/api/v1/runs/etl-2"
+    async with shared.session(headers=CHANGES) as http:
+        shown = await (await http.delete(url, params={"dry_run": "true"})).json()
+        assert (shown["effects"], shown["plan"]) == (plans[2].effects, plans[2].id)
+        for _ in range(2):  # The repeat finds no run of that name any more.
+            answer = await http.delete(
+                url, params={"if_plan": shown["plan"]}, headers={"Idempotency-Key": "k"}
+            )
+            assert answer.status == 200
+        assert (await http.delete(url)).status == 404
+
+    server = TitanServer(Service(client, name="", limits=Limits()))
+    text = (await server.call_tool("plan_delete_run", {"run": "etl-3"})).content[0].text
+    assert text.startswith(str(plans[3]))
+    done = await server.call_tool("apply_change", {"plan": text.split("'")[-2]})
+    assert done.content[0].text == f"run {runs[3]} is deleted"
+
+    assert await client.runs.list() == []
+    assert len(await client.audit(action="run.delete")) == 4
+
+
+async def test_a_run_that_is_active_or_was_rerun_since_its_plan_stays(shared):
+    client, run = shared.client, await finished(shared.client, command="false")
+    plan = await client.runs.delete.plan(run)
+    await client.runs.pause(all=True)
+    await client.runs.rerun(run)
+    with pytest.raises(Conflict, match="has not finished"):
+        await client.runs.delete(run)
+    await client.runs.resume(all=True)
+    await client.runs.wait(run)
+    with pytest.raises(Conflict, match="out of date"):
+        await plan.apply()
+    async with AsyncClient(shared.addresses, namespace="default") as other:
+        for attempt in (other.runs.delete, other.runs.delete.plan, other.runs.rerun.plan):
+            with pytest.raises(NotFound):
+                await attempt(run)
+    assert (await client.runs.get(run)).state == "FAILED"
+
+
+async def test_a_plan_holds_through_a_failover(cluster):
+    run = await finished(cluster.client)
+    plan = await cluster.client.runs.delete.plan(run)
+    assert not (await cluster.kill_leader()).is_alive
+    assert await plan.apply() == run
+    with pytest.raises(NotFound):
+        await cluster.client.runs.get(run)
+
+
+async def test_the_plans_of_a_volume_a_channel_and_a_secret(shared, tmp_path):
+    client, masters = shared.client, {"TITAN_MASTERS": shared.addresses[0]}
+    file = tmp_path / "p.yaml"
+    file.write_text("jobs: [{id: a, command: 'true', volumes: {data: data}, secrets: [KEY]}]")
+    assert (
+        str(await client.secrets.set.plan("KEY", "a long value")) == "This creates the secret KEY."
+    )
+    await client.secrets.set("KEY", "a long value")
+    await client.pipelines.save(file)
+    assert "when they next start: pipeline p" in str(
+        await client.secrets.set.plan("KEY", "another one")
+    )
+    assert await (await client.pipelines.run("p")).wait() == "COMPLETED"
+    await client.volumes.snapshot("data")
+    restore, delete = (
+        await client.volumes.restore.plan("data"),
+        await client.volumes.delete.plan("data"),
+    )
+    assert "back to snapshot 1" in str(restore)
+    assert "an empty folder" in str(await client.volumes.adopt.plan("data", empty=True))
+    await client.volumes.snapshot("data")
+    for plan in (restore, delete):
+        with pytest.raises(Conflict, match="out of date"):
+            await plan.apply()
+    await client.volumes.restore("data")
+    (old,) = (
+        folder for folder in await client.volumes.folders("data") if folder.state == "replaced"
+    )
+    assert "replaced folder" in str(await client.volumes.delete_folder.plan("data", old.name))
+    await client.channels.set("ops", "http://127.0.0.1:1/", on=[])
+    _, out, _ = await titan("channels", "delete", "ops", "--dry-run", "--json", env=masters)
+    assert json.loads(out)["effects"][1] == "It drops 0 pending notifications."
+    assert [channel.name for channel in await client.channels.list()] == ["ops"]
+
+
+OBJECT = """
+from titan.sdk import task
+
+@task(state=["count"])
+class Counter:
+    count = 0
+
+    def add(self):
+        self.count += 1
+
+Counter.options(key="a").bind().add.submit().result()
+"""
+
+
+async def test_an_object_that_was_called_since_its_plan_is_not_closed(secure, tmp_path):
+    (tmp_path / "count.py").write_text(OBJECT)
+    async with secure.client("admin") as client:
+        assert (await secure.titan("admin", "count.py", cwd=tmp_path))[0] == 0
+        plan = await client.objects.close.plan("Counter/a")
+        assert str(plan).startswith("This deletes the state of Counter/a")
+        assert (await secure.titan("admin", "count.py", cwd=tmp_path))[0] == 0
+        with pytest.raises(Conflict, match="out of date"):
+            await plan.apply()
+
+
+async def test_a_plan_shows_only_what_the_caller_may_see_and_gives_no_right(secure):
+    async with secure.client("ann") as ann, secure.client("bob", namespace="blue") as bob:
+        own, foreign = await finished(ann), await finished(bob)
+        with pytest.raises(AccessDenied):
+            await (await ann.runs.delete.plan(own)).apply()
+        with pytest.raises(AccessDenied):
+            await ann.users.delete.plan("bob")
+        with pytest.raises(NotFound):
+            await ann.runs.rerun.plan(foreign)
+        with pytest.raises(NotFound):
+            await ann.runs.cancel.plan(foreign)
