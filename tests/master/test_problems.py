@@ -21,10 +21,12 @@ from titan.errors import NotLeader
 from titan.fsm.activity.attention import attention
 from titan.fsm.channels.views import notice_view
 from titan.fsm.state.objects import ObjectStore
+from titan.fsm.state.security import JoinToken
 from titan.limits import ATTENTION_OUTAGE_MS
 from titan.master.leader.problems import ProblemWatch, Writes
 from titan.master.notices.message import compose
 from titan.sdk import AsyncClient
+from titan.security.install_line import FOR_PEERS
 from titan.spec.namespaces import namespace_of
 from titan.spec.objects import BucketSettings
 from titan.wire.messages import MasterInfo, OwnTrouble
@@ -228,3 +230,14 @@ def test_an_overloaded_leader_is_a_problem():
     (refusing,) = problems_of(MachineDriver(), is_refusing=lambda: True).look()
     assert refusing.about == problem.about
     assert (problem.kind, problem.subject) == ("master", "m1")
+
+
+def test_a_peer_is_absent_only_until_the_leader_has_it_as_a_member():
+    machine = MachineDriver()
+    token = JoinToken(role="master", digest=b"", expires_ms=0, uses=2, about=FOR_PEERS)
+    machine.state.trust.tokens["t"] = token
+    members = [HEALTHY]
+    problems = problems_of(machine, peers=("m1", "m2", "m3"), status=lambda: members[-1])
+    assert listed(machine, problems) == [("master", "m3", "default")]
+    members.append(msgspec.structs.replace(HEALTHY, learners=("m3",), peers_up=("m2", "m3")))
+    assert listed(machine, problems) == []
