@@ -69,6 +69,7 @@ CHANGING = {
     "skip": ["RUN a"],
     "budgets set": ["RUN --jobs 5"],
     "cancel": ["RUN a", "RUN"],
+    "runs delete": ["RUN --yes"],
 }
 
 

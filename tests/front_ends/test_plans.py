@@ -97,7 +97,7 @@ def test_a_plan_changes_nothing_until_it_is_applied(recorder, verb):
 def test_a_plan_is_refused_once_the_secret_has_another_user(recorder):
     async def work(client):
         plan = await client.secrets.delete.plan("HOOK")
-        job = JobSpec(id="a", shell=b"true", secrets=("HOOK",))
+        job = JobSpec(id="a", shell=b"true", secrets={"HOOK": "${{ secrets.HOOK }}"})
         recorder.machine.do(SavePipeline(name="new", jobs=(job,)))
         with pytest.raises(Conflict, match="pipeline new") as refused:
             await plan.apply()

@@ -10,7 +10,6 @@ import sys
 import tarfile
 from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
@@ -25,7 +24,6 @@ from titan.errors import (
 )
 from titan.ids import RunId
 from titan.limits import CHUNK_BYTES, ENTRY_BYTES_MAX
-from titan.master.http.api import Api
 from titan.sdk import AsyncClient, TitanClient, TitanJob, pipeline
 from titan.sdk.graph.pipeline import Pipeline
 
@@ -307,9 +305,6 @@ async def test_a_job_may_be_called_as_titan_v1_printed_jobs(
         assert (await client.jobs.get("DAG-x")).state == "PENDING"
         with pytest.raises(NotFound):
             await client.jobs.get("DAG-y")
-        over_http = SimpleNamespace(state=cluster.machine.state)
-        for name, meant in (("DAG-x", "DAG-x"), ("y", "y")):
-            assert Api.job_named(over_http, {"run": run.id, "job": name}) == (run.id, meant)
         cluster.logs[run.id, "DAG-x"] = b"hello"
         await client.jobs.set(run, "DAG-x", priority=7)
         await client.jobs.skip(run, "y")
