@@ -8,6 +8,7 @@ import json
 import pytest
 
 from tests.cluster.cluster import titan
+from titan.api.security import RevokeAccessToken
 from titan.errors import AccessDenied, Conflict, NotFound
 from titan.mcp.server import TitanServer
 from titan.mcp.service import Limits, Service
@@ -160,7 +161,69 @@ async def test_a_plan_shows_only_what_the_caller_may_see_and_gives_no_right(secu
             await (await ann.runs.delete.plan(own)).apply()
         with pytest.raises(AccessDenied):
             await ann.users.delete.plan("bob")
+        with pytest.raises(AccessDenied):
+            await ann._session.plan(RevokeAccessToken(id="t"))
         with pytest.raises(NotFound):
             await ann.runs.rerun.plan(foreign)
         with pytest.raises(NotFound):
             await ann.runs.cancel.plan(foreign)
+
+
+async def test_pruning_counts_its_runs_first_and_spares_one_that_ended_later(shared):
+    prune = shared.client.cluster.storage.prune
+    await finished(shared.client)
+    plan = await prune.plan(older_than=0)
+    assert str(plan).startswith("This deletes 1 finished run of ")
+    await finished(shared.client)
+    with pytest.raises(Conflict, match="2 finished runs"):
+        await plan.apply()
+    assert "0 finished runs" in str(await prune.plan(older_than="1h"))
+
+    url = f"http://{shared.masters[0].http}/api/v1/storage/prune"
+    async with shared.session(headers=CHANGES) as http:
+        body = {"older_than_ms": 0}
+        shown = await (await http.post(url, json=body | {"dry_run": True})).json()
+        assert (await http.post(url, json=body | {"if_plan": plan.id})).status == 409
+        done = await http.post(url, json=body | {"if_plan": shown["plan"]})
+        assert await done.json() == {"runs": 2}
+
+
+async def test_a_replaced_artifact_outdates_the_plan_of_its_deletion(shared, tmp_path):
+    artifacts, file = shared.client.artifacts, tmp_path / "model"
+    assert (await artifacts.delete.plan("best")).effects == ["Nothing would change."]
+    file.write_text("one")
+    await artifacts.publish("best", file)
+    plan = await artifacts.delete.plan("best")
+    file.write_text("two")
+    await artifacts.publish("best", file)
+    with pytest.raises(Conflict, match="deletes the artifact best"):
+        await plan.apply()
+    assert await (await artifacts.delete.plan("best")).apply() is True
+    assert await artifacts.list("best") == []
+
+
+async def test_the_plans_of_a_note_and_a_share_name_what_is_lost(shared):
+    client = shared.client
+    run = await finished(client)
+    plan = await client.notes.delete.plan(run, await client.notes.create(run, "keep the logs"))
+    assert str(plan).endswith(": keep the logs")
+    assert (await plan.apply(), await client.notes.list(run)) == (True, [])
+
+    await client.namespaces.set("readers")
+    await client.pipelines.set("load", [TitanJob("a", command="true", produces=["orders"])])
+    await client.tables.share("orders", with_="readers")
+    plan = await client.tables.unshare.plan("orders", with_="readers")
+    assert str(plan) == "The pipelines of readers wait for orders until it is shared again."
+    assert await plan.apply() == []
+
+
+async def test_the_plan_of_a_revocation_names_the_token_and_its_user(secure):
+    async with secure.client("admin") as admin:
+        await admin.tokens.create("ann", name="reports")
+        await admin.tokens.create("worker", name="rack")
+        for name, words in (("reports", "access token reports of ann"), ("rack", "worker join")):
+            plan = await admin.tokens.delete.plan(name)
+            assert words in str(plan)
+            await plan.apply()
+            with pytest.raises(NotFound):
+                await admin.tokens.delete.plan(name)

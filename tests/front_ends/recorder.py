@@ -163,7 +163,7 @@ class Recorder:
             include=AsyncMock(),
             read=partial(read, self.state),
         )
-        return await plan_change(reading, query, owned=answer, by=EVERYBODY)
+        return await plan_change(reading, query, owned=answer, by=EVERYBODY, now_ms=0)
 
     def _note(self, message):
         """A request that only looks counts as a query."""

@@ -51,6 +51,7 @@ ELSEWHERE = {
     "channels.delete", "objects.close", "runs.delete",
     "secrets.set", "volumes.adopt", "volumes.delete",
     "volumes.delete_folder", "volumes.restore",
+    "artifacts.delete", "cluster.storage.prune", "tokens.delete", "notes.delete", "tables.unshare",
 }  # fmt: skip
 
 

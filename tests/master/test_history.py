@@ -55,6 +55,7 @@ from titan.master.access.blobs import BlobAccess
 from titan.master.history import checked_file, store
 from titan.master.history.checked_file import CheckedFile
 from titan.master.history.index import Index
+from titan.master.history.reading import Reading
 from titan.master.history.usage import usage_report
 from titan.master.history.writing import Draft
 from titan.master.http.comparison import last_good
@@ -846,3 +847,22 @@ async def test_one_archived_run_is_deleted_with_or_without_its_files(
     assert sorted(await archive.ids("team")) == runs
     assert not (await write(archive, DeleteRun(run=runs[1]), "team")).rejected
     assert (sorted(await archive.ids("team")), archive.state.runs) == ([runs[0], runs[2]], {})
+
+
+@pytest.mark.parametrize("age_days", [0, 3, 9])
+async def test_pruning_deletes_as_many_runs_as_its_plan_counts(
+    archive: Archive, age_days: int
+) -> None:
+    runs = [RunId(f"r-{number}") for number in range(6)]
+    for run in runs:
+        archive.do(SubmitRun(run=run, name="x", jobs=(job("a"),)), namespace="team")
+        archive.do(CancelRun(run=run), namespace="team")
+        archive.wait(DAY_MS + 1000)
+    await archive.writer.archive(runs[:2])
+    await archive.writer.archive(runs[2:5])
+    command, deleted = PruneRuns(older_than_ms=age_days * DAY_MS), 0
+    until_ms = archive.writer.now_ms() - command.older_than_ms
+    counted = await Reading(archive.writer.store, "team").count_ended(until_ms=until_ms)
+    while batch := (await write(archive, command, "team")).value:
+        deleted += batch
+    assert counted == deleted == {0: 6, 3: 4, 9: 0}[age_days]

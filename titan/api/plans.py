@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterable
-from typing import ClassVar
+from typing import ClassVar, Final
 
 import msgspec
 
@@ -27,6 +27,9 @@ class Plan(msgspec.Struct, frozen=True):
 
     effects: list[str]
     id: str
+
+
+UNCHANGED: Final = Plan(["Nothing would change."], "unchanged")
 
 
 def plan_id(affected: object) -> str:

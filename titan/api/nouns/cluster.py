@@ -6,11 +6,13 @@ import msgspec
 
 from titan.api.backups import BackupPlanView, DropBackups, ListBackupPlans
 from titan.api.objects import ListStorageLocations, StorageLocation, UseStorage, bucket_settings
-from titan.api.operations.declarations import Change, Changed, Effect, Lookup
+from titan.api.operations.declarations import Change, Changed, Effect, Lookup, PlannedChange
 from titan.api.operations.verbs import M, Noun
 from titan.api.retention import size_limit
 from titan.api.rules import Can
+from titan.api.storage import PruneRuns
 from titan.limits import OBJECT_PROBE_S
+from titan.spec.durations import Duration, ms_of
 from titan.wire.messages import BucketProbed, ProbeBucket
 
 
@@ -48,6 +50,19 @@ class ClusterStorage(Noun[M]):
     async def locations(self) -> list[StorageLocation]:
         """List where blobs are stored: the masters, then each bucket."""
         return await self._session.read(ListStorageLocations(), list[StorageLocation])
+
+    @PlannedChange(permission=Can.OPERATE)
+    async def prune(self, *, older_than: Duration) -> int:
+        """Delete a namespace's finished runs, logs and artifacts.
+
+        - `older_than`: the time since the run finished; 0s deletes all finished runs.
+
+        Returns how many runs it has deleted.
+        """
+        command, total = PruneRuns(older_than_ms=ms_of(older_than, "older_than")), 0
+        while deleted := await self._write(command):
+            total += deleted
+        return total
 
     @Change(
         "PUT /storage/location",

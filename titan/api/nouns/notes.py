@@ -5,7 +5,7 @@ from __future__ import annotations
 import builtins
 
 from titan.api.notes import AddNote, ListNotes, NoteView, RemoveNote
-from titan.api.operations.declarations import Change, Changed, Effect, Lookup
+from titan.api.operations.declarations import Change, Changed, Effect, Lookup, PlannedChange
 from titan.api.operations.lists import matching, within
 from titan.api.operations.names import Pick, RunName
 from titan.api.operations.verbs import M, Noun
@@ -56,7 +56,7 @@ class Notes(Noun[M]):
         run = await self._session.run_id(run, Pick.ONLY)
         return int(await self._write(AddNote(run=run, text=text, by=self._session.owner)))
 
-    @Change("DELETE /runs/{run}/notes/{number}", Can.CHANGE_RUNS, answer=Effect)
+    @PlannedChange("DELETE /runs/{run}/notes/{number}", Can.CHANGE_RUNS, answer=Effect)
     async def delete(self, run: RunName, number: int) -> bool:
         """Delete a note.
 

@@ -6,7 +6,7 @@ import builtins
 from typing import Final
 
 from titan.api.operations.arguments import date_of
-from titan.api.operations.declarations import Change, Changed, Lookup
+from titan.api.operations.declarations import Change, Changed, Lookup, PlannedChange
 from titan.api.operations.lists import containing, equal, in_state, matching
 from titan.api.operations.verbs import M, Noun
 from titan.api.rules import Can
@@ -76,7 +76,7 @@ class Tables(Noun[M]):
         """
         return list(await self._write(ShareTable(name=name, reader=with_)))
 
-    @Change(
+    @PlannedChange(
         f"DELETE {_SHARE}",
         Can.SAVE_PIPELINES,
         fields={"with_": "reader"},

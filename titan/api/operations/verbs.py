@@ -168,10 +168,9 @@ class Invocation(Generic[T]):
 
     async def plan(self) -> Plan:
         """Ask what the verb would do, and change nothing."""
-        from titan.api.plans import Plan
+        from titan.api.plans import UNCHANGED
 
-        plan = await self.up_to_write(self._noun._session.plan)
-        return plan or Plan(["Nothing would change."], "unchanged")
+        return await self.up_to_write(self._noun._session.plan) or UNCHANGED
 
     async def apply(self, plan_id: str) -> T:
         """Run the verb, unless it would no longer do what that plan has said."""

@@ -11,7 +11,7 @@ import click
 
 from titan.api.operations.names import resolve_run
 from titan.cli import ask, output
-from titan.cli.derived import VerbCall, takes
+from titan.cli.derived import VerbCall, reports, takes
 from titan.cli.groups import Group
 from titan.cli.options import client_options
 from titan.cli.paths import EXISTING_FILE
@@ -224,16 +224,12 @@ def publish(*, key: str, file: Path) -> None:
     )
 
 
-@artifacts.command()
-@click.argument("key")
-@client_options()
-def delete(*, key: str) -> None:
-    """Delete an artifact key.
-
-    The file is deleted once nothing else references it.
-    """
-    if not ask.run(lambda client: client.artifacts.delete(key)):
+@reports(artifacts, Artifacts.delete)
+def delete(existed: bool, /, *, key: str) -> None:
+    if not existed:
         raise NotFound(f"no artifact {key!r}")
+    if output.wants_json():
+        output.print_json({"name": key, "deleted": True})
     output.confirm(f"artifact {key} is deleted")
 
 

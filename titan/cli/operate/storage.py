@@ -8,17 +8,18 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 import click
 import msgspec
 
+from titan.api.nouns.cluster import ClusterStorage
 from titan.api.objects import StorageLocation
 from titan.api.rules import counted
 from titan.api.storage import WHOLE_CLUSTER, StorageView, budget_command
 from titan.cli import ask, output
+from titan.cli.derived import reports
 from titan.cli.groups import Group
 from titan.cli.operate import takeover
 from titan.cli.options import check_whole_cluster, client_options
 from titan.errors import UserError
 from titan.files import text_files
 from titan.spec.byte_sizes import format_size
-from titan.spec.notify import read_after
 
 if TYPE_CHECKING:
     from titan.sdk import AsyncClient
@@ -75,26 +76,13 @@ def set_budget(*, name: str, memory: str | None, disk: str | None) -> None:
     _print(ask.run(work))
 
 
-@storage.command()
-@click.option("--older-than", "age", required=True, metavar="DURATION",
-              help="Time since the run finished; 0s deletes all finished runs.")  # fmt: skip
-@client_options(json=True)
-def prune(*, age: str) -> None:
-    """Delete a namespace's finished runs, logs and artifacts.
-
-    \b
+@reports(storage, ClusterStorage.prune)
+def prune(deleted: int, /) -> None:
+    """\b
     Examples:
       titan cluster storage prune --older-than 7d --namespace research
     """
-    try:
-        age_s = read_after(age) / 1000
-    except ValueError as error:
-        raise UserError(f"--older-than: {error}") from None
-    deleted = ask.run(lambda client: client.cluster.storage.prune(older_than=age_s))
-    if output.wants_json():
-        output.print_json({"runs": deleted})
-    else:
-        output.say(f"deleted {counted(deleted, 'run')}")
+    output.report(f"deleted {counted(deleted, 'run')}", runs=deleted)
 
 
 @click.command()

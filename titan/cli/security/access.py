@@ -508,21 +508,9 @@ def create(
         _show_install_line(token, masters=None)
 
 
-@tokens.command("delete")
-@click.argument("token_id", metavar="TOKEN")
-@client_options(namespace=False)
-def revoke(*, token_id: str) -> None:
-    """Revoke a token, given its ID or name.
-
-    Machines that already joined with it keep their access. To revoke a worker's access, use
-    `titan workers bar`.
-    """
-
-    async def work(client: AsyncClient) -> None:
-        await client.tokens.delete(token_id)
-
-    ask.run(work)
-    output.say(f"revoked token {token_id}")
+@reports(tokens, Tokens.delete, namespace=False)
+def revoke(_: None, /, *, token: str) -> None:
+    output.report(f"revoked token {token}", name=token, deleted=True)
 
 
 reports(tokens, Tokens.list, namespace=False)(_show_tokens)

@@ -77,7 +77,7 @@ from titan.fsm.state.model import Run, State
 from titan.fsm.state.packed import whole_runs
 from titan.fsm.triggers.views import known_trigger, trial_verdict, try_trigger
 from titan.ids import DEFAULT_NAMESPACE, Digest, JobId, RunId
-from titan.master.history import audit, deleted, index, repair_batches
+from titan.master.history import audit, deleted, index, repair_batches, segments
 from titan.master.history.failed_inputs import Advice, advice_for
 from titan.master.history.index import Found, Index, Key, Where
 from titan.master.history.selection import Selection, has_many_letters, together
@@ -148,6 +148,25 @@ class Reading:
     def has_archive(self) -> bool:
         """Whether the namespace has a segment."""
         return self._store.has_archive(self.namespace)
+
+    async def count_ended(self, *, until_ms: int) -> int:
+        """Count the namespace's runs and sub-runs, archived or not, whose family had ended by then."""
+        state, count = self._store.replica.state, 0
+        async for names in in_slices(list(state.over), size=limits.RUNS_PER_TURN):
+            for run in filter(None, map(state.runs.get, names)):
+                if run.namespace == self.namespace and 0 < run.ended_ms <= until_ms:
+                    count += 1 + len(state.families.get(run.id, ()))
+
+        def ended_in(data: bytes) -> int:
+            return sum(head.ended_ms <= until_ms for _, head, _ in segments.read_all(data))
+
+        for segment in list(state.segments.values()):
+            if segment.namespace == self.namespace and segment.first_ms <= until_ms:
+                is_whole = segment.last_ms <= until_ms
+                count += (
+                    segment.runs if is_whole else await self._store.read(segment.digest, ended_in)
+                )
+        return count
 
     def archived(self, run: str) -> Archived | None:
         """The run, if `include` has loaded it."""

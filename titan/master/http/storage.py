@@ -2,23 +2,28 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Final
+from typing import Annotated, Any, Final
 
 import msgspec
+from msgspec import UNSET, UnsetType
 
 from titan.api.cluster import GetRetention, Retention, SetRetention
+from titan.api.nouns.cluster import ClusterStorage
 from titan.api.operations.declarations import Accepted, Effect
+from titan.api.operations.verbs import Invocation
 from titan.api.retention import (
     ListPipelineRetention,
     PipelineRetention,
     SetPipelineRetention,
 )
 from titan.api.rules import Can
-from titan.api.storage import PruneRuns, StorageView, budget_command
+from titan.api.storage import StorageView, budget_command
 from titan.limits import DURATION_MS_MAX
 from titan.master.http.api import Api
+from titan.master.http.caller import HttpCaller
 from titan.master.http.derived import reads, writes
 from titan.master.http.endpoint import Call, Endpoint, Page, ReadQuery
+from titan.master.http.operations import Planned
 from titan.wire.messages import GetStorage, ReadDone
 
 
@@ -54,16 +59,18 @@ class RetentionBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     zero_lifts: bool = False
 
 
-class PruneBody(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class PruneBody(Planned, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Runs that finished at least this long ago are deleted."""
 
     older_than_ms: Annotated[int, msgspec.Meta(ge=0, le=DURATION_MS_MAX)]
 
 
 class Pruned(msgspec.Struct, frozen=True):
-    """The number of runs that were deleted."""
+    """The number of `runs` that were deleted. A dry run has `effects` and their `plan` instead."""
 
-    runs: int
+    runs: int | UnsetType = UNSET
+    effects: list[str] | UnsetType = UNSET
+    plan: str | UnsetType = UNSET
 
 
 async def list_storage(api: Api, call: Call) -> Page[StorageView]:
@@ -80,11 +87,14 @@ async def set_budget(api: Api, call: Call) -> Effect:
 
 
 async def prune(api: Api, call: Call) -> Pruned:
-    """In the request's namespace."""
-    total, command = 0, PruneRuns(older_than_ms=call.body.older_than_ms)
-    while deleted := (await api.write(command, key="")).value:
-        total += deleted
-    return Pruned(total)
+    """Answer after the last of the verb's writes, unlike a derived route."""
+    body: PruneBody = call.body
+    noun, age = ClusterStorage[Any](HttpCaller(api, changes=True)), body.older_than_ms / 1000
+    invocation = Invocation(noun, ClusterStorage.prune, kwargs={"older_than": age})
+    if body.dry_run:
+        plan = await invocation.plan()
+        return Pruned(effects=plan.effects, plan=plan.id)
+    return Pruned(await (invocation.apply(body.if_plan) if body.if_plan else invocation.run()))
 
 
 ENDPOINTS: Final = (

@@ -15,23 +15,35 @@ from msgspec.structs import replace
 
 from titan.api.channels import ChannelView, ListChannels, RemoveChannel
 from titan.api.commands import decode_client_command
+from titan.api.files import ArtifactView, DeleteArtifact, GetArtifact
 from titan.api.keyed_objects import CloseObject, ListObjects, ObjectView
 from titan.api.mutations import MutateRun, Rerun, RerunFailed, UseCode
 from titan.api.namespaces import RemoveNamespace
+from titan.api.notes import ListNotes, NoteView, RemoveNote
 from titan.api.operations.lists import one_named
 from titan.api.pipelines import DeletePipeline, GetPipeline, PipelineView
-from titan.api.plans import Plan, PlanChange, plan_id
+from titan.api.plans import UNCHANGED, Plan, PlanChange, plan_id
 from titan.api.repair_batches import affected_by
 from titan.api.repairs import PlanRepair, Repair, RepairPlan, RepairRun, repair_words, run_title
 from titan.api.rules import Can, counted
 from titan.api.runs import CancelJob, CancelRun, DeleteRun, GetRun, RetryJob, RunView
 from titan.api.schedules import DeleteSchedule, GetSchedule, ScheduleView
 from titan.api.secrets import ListSecrets, RemoveSecret, SecretView
-from titan.api.security import ListOwned, OwnedView, RemoveUser
+from titan.api.security import (
+    GetTrust,
+    JoinTokenView,
+    ListOwned,
+    OwnedView,
+    RemoveUser,
+    RevokeAccessToken,
+    RevokeJoinToken,
+    TrustView,
+)
 from titan.api.services import ListServices, ServiceView, StopService, StopServices
 from titan.api.states import JobState
-from titan.api.tables import GetTable, ListTables, TablePage
-from titan.api.triggers import DeleteTrigger, GetTrigger, TriggerView
+from titan.api.storage import PruneRuns
+from titan.api.tables import GetTable, ListTables, TableDetail, TablePage
+from titan.api.triggers import DeleteTrigger, GetTrigger, ShareTable, TriggerView
 from titan.api.volumes import (
     AdoptFolder,
     DeleteFolder,
@@ -80,7 +92,9 @@ class Facts(str):
         return sentence
 
 
-async def plan_change(reading: Reading, query: PlanChange, *, owned: Owned, by: Principal) -> Plan:
+async def plan_change(
+    reading: Reading, query: PlanChange, *, owned: Owned, by: Principal, now_ms: int
+) -> Plan:
     """Raises `NotFound`, and the refusals that can be foreseen."""
     if query.secret:
         effects = _of_new_secret(reading, query.secret)
@@ -89,13 +103,17 @@ async def plan_change(reading: Reading, query: PlanChange, *, owned: Owned, by: 
             command = decode_client_command(query.command)
         except msgspec.DecodeError as error:
             raise UserError(f"invalid client command: {error}") from None
-        if isinstance(command, RemoveUser):  # It shows what only admins may list.
+        if isinstance(command, RemoveUser | RevokeAccessToken | RevokeJoinToken):
+            # These plans show what only admins may list.
             need(by, Can.MANAGE_ACCESS.right, what=Can.MANAGE_ACCESS.about)
+        if isinstance(command, RemoveUser):
             effects = _of_user(await owned(ListOwned(name=command.name)), command)
+        elif isinstance(command, PruneRuns):
+            effects = await _of_pruning(reading, until_ms=now_ms - command.older_than_ms)
         else:
             effects = await _effects(command, reading)
     facts = [getattr(text, "about", text) for text in effects if not isinstance(text, Remark)]
-    return Plan(list(map(str, effects)), plan_id(facts))
+    return Plan(list(map(str, effects)), plan_id(facts)) if effects else UNCHANGED
 
 
 @functools.singledispatch
@@ -140,6 +158,18 @@ async def _of_deletion(command: DeleteRun, reading: Reading) -> list[str]:
         *subruns,
         "Reports of usage no longer count it.",
     ]
+
+
+async def _of_pruning(reading: Reading, *, until_ms: int) -> list[str]:
+    runs = counted(await reading.count_ended(until_ms=until_ms), "finished run")
+    return [f"This deletes {runs} of {reading.namespace}, with their logs and their artifacts."]
+
+
+@_effects.register
+async def _of_note(command: RemoveNote, reading: Reading) -> list[str]:
+    notes: list[NoteView] = await reading.answer(ListNotes(run=command.run))
+    found = [note for note in notes if note.number == command.number]
+    return [f"This deletes the note of {note.by or 'somebody'}: {note.text}" for note in found]
 
 
 @_effects.register
@@ -251,6 +281,14 @@ async def _of_trigger(command: DeleteTrigger, reading: Reading) -> list[str]:
     )
 
 
+@_effects.register
+async def _of_share(command: ShareTable, reading: Reading) -> list[str]:
+    table: TableDetail = reading.read(GetTable(name=command.name))
+    if command.is_shared or command.reader not in table.shared_with:
+        return []
+    return [f"The pipelines of {command.reader} wait for {table.name} until it is shared again."]
+
+
 def _secret(reading: Reading, name: str) -> SecretView | None:
     return next((secret for secret in reading.read(ListSecrets()) if secret.name == name), None)
 
@@ -300,6 +338,15 @@ async def _of_stop(command: StopService | StopServices, reading: Reading) -> lis
     if addresses := addresses + [one.address for one in found if one.attempt and one.address]:
         effects.append(f"Clients and jobs can no longer reach it at {_some(addresses)}.")
     return effects
+
+
+@_effects.register
+async def _of_artifact(command: DeleteArtifact, reading: Reading) -> list[str]:
+    artifact: ArtifactView | None = reading.read(GetArtifact(key=command.key))
+    if artifact is None:
+        return []
+    text = f"This deletes the artifact {artifact.key} ({format_size(artifact.size)})."
+    return [Facts(text, (artifact.key, artifact.digest))]
 
 
 def _volume(reading: Reading, name: str) -> VolumeView:
@@ -403,6 +450,17 @@ async def _of_namespace(command: RemoveNamespace, _reading: Reading) -> list[str
     return [
         f"This deletes the share, quotas and audit log of {command.name[:200]}, if it holds nothing else."
     ]
+
+
+@_effects.register
+async def _of_token(command: RevokeAccessToken | RevokeJoinToken, reading: Reading) -> list[str]:
+    trust: TrustView = reading.read(GetTrust())
+    for access in trust.access:
+        if access.id == command.id:
+            return [f"This revokes the access token {access.about or access.id} of {access.owner}."]
+    join: JoinTokenView = one_named("token", trust.tokens, command.id, ("id",))
+    text = f"This revokes the {join.role} join token {join.about or join.id}."
+    return [text, Remark(f"It was used {counted(join.used, 'time')}; those keep their access.")]
 
 
 def _of_user(owned: Sequence[OwnedView], command: RemoveUser) -> list[str]:

@@ -155,7 +155,9 @@ class Reads:
             await self.forwarding.catch_up(forwarded=forwarded)
             await self.replica.wait_whole()
             reading = Reading(self.history, message.namespace)
-            plan = await plan_change(reading, query, owned=self.owned, by=caller.by)
+            plan = await plan_change(
+                reading, query, owned=self.owned, by=caller.by, now_ms=self.now_ms()
+            )
             return self._done(message, _encode(plan), index=self.replica.state.index)
         if message.stale or self._knows_success(query, namespace=message.namespace):
             answer: Message = await self._answer(query, message, age_ms=self.forwarding.age_ms)

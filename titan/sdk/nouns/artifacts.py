@@ -8,10 +8,11 @@ import os
 from pathlib import Path
 
 from titan.api.files import ArtifactView, DeleteArtifact, ListArtifacts
-from titan.api.operations.declarations import Lookup
+from titan.api.operations.declarations import Lookup, PlannedChange
 from titan.api.operations.lists import within
 from titan.api.operations.names import Pick, RunName
 from titan.api.operations.verbs import M, verb
+from titan.api.rules import Can
 from titan.common.moments import Moment
 from titan.errors import NotFound, UserError
 from titan.ids import is_run_id
@@ -60,10 +61,15 @@ class Artifacts(Noun[M]):
             return Path(to)
         raise NotFound(f"no artifact {key!r}", hint="list artifacts with `titan artifacts list`")
 
-    @verb
+    @PlannedChange(permission=Can.WRITE_DATA)
     async def delete(self, key: str) -> bool:
-        """Deletes an artifact. Returns whether it existed."""
-        return bool(await self._session.write(DeleteArtifact(key=key)))
+        """Delete an artifact key.
+
+        The file is deleted once nothing else references it.
+
+        Returns whether it existed.
+        """
+        return bool(await self._write(DeleteArtifact(key=key)))
 
     @verb
     async def publish(self, key: str, file: str | os.PathLike[str]) -> str:

@@ -15,7 +15,7 @@ from titan.api.retention import (
     SetPipelineRetention,
     size_limit,
 )
-from titan.api.storage import PruneRuns, StorageView, budget_command
+from titan.api.storage import StorageView, budget_command
 from titan.errors import UserError
 from titan.ids import DEFAULT_NAMESPACE
 from titan.limits import DURATION_MS_MAX
@@ -135,19 +135,6 @@ class ClusterStorage(Noun[M], cluster.ClusterStorage[M]):
                 self._session, "this would be the budget", instead=repr(self._client.namespace)
             )
         await self._session.write(budget_command(name, memory=memory, disk=disk))
-
-    @verb
-    async def prune(self, *, older_than: Duration) -> int:
-        """Deletes the namespace's runs that finished at least `older_than` ago, with their logs
-        and artifacts. Returns how many.
-        """
-        older_than_s = seconds_of(older_than, "older_than")
-        total = 0
-        while deleted := await self._session.write(
-            PruneRuns(older_than_ms=round(older_than_s * 1000))
-        ):
-            total += deleted
-        return total
 
 
 def _refuse_in_namespace(session: Session, effect: str, *, instead: str) -> None:

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from titan.api.nouns.users import as_not_found
-from titan.api.operations.declarations import Lookup
+from titan.api.operations.declarations import Lookup, PlannedChange
 from titan.api.operations.lists import matching, one_named
 from titan.api.operations.verbs import M, verb
 from titan.api.rules import Can
@@ -126,15 +126,21 @@ class Tokens(Noun[M]):
                     warn_caller("unused_setting", text)
         return str(token)
 
-    @verb
+    @PlannedChange(permission=Can.MANAGE_ACCESS)
     async def delete(self, token: str) -> None:
-        """Revokes a token, given its ID or name. Raises `NotFound`."""
+        """Revoke a token, given its ID or name.
+
+        Machines that already joined with it keep their access. To revoke a worker's access, use
+        `titan workers bar`.
+
+        Raises `NotFound`.
+        """
         found = await self.list()
         if any(one.about == token for one in found):
             token = one_named("token", found, token, _KEYS).id
         is_join = any(one.id == token and isinstance(one, JoinTokenView) for one in found)
         with as_not_found():
-            await self._session.write((RevokeJoinToken if is_join else RevokeAccessToken)(id=token))
+            await self._write((RevokeJoinToken if is_join else RevokeAccessToken)(id=token))
 
     @Lookup(permission=Can.MANAGE_ACCESS, flags={"token": "NAME"})
     async def get(self, token: str) -> JoinTokenView | AccessTokenView:
