@@ -36,6 +36,17 @@ def test_every_command_has_help(name: str, capsys: pytest.CaptureFixture[str]) -
     assert "Usage: titan" in capsys.readouterr().out
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "name", {one.module: one.name for one in cli_main.ENTRIES.values()}.values()
+)
+def test_a_command_starts_in_a_new_interpreter(name: str) -> None:
+    """Other tests have loaded all modules, so no import of theirs is still lazy."""
+    command = [sys.executable, "-m", "titan.cli.main", name, "--help"]
+    ended = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert (ended.returncode, ended.stderr) == (0, "")
+
+
 def test_help_imports_no_command_and_nothing_heavy() -> None:
     code = (
         "import sys; from titan.cli import main; main.run(['--help']);"

@@ -134,13 +134,6 @@ EVERYDAY: Final = frozenset((
     "up", "down", "node", "login", "cluster", "workers", "doctor",
 ))  # fmt: skip
 
-# The commands that only send requests and print the answers. All their imports can be lazy.
-_ONLY_TITAN: Final = frozenset((
-    "status", "runs", "why", "cancel", "pause", "resume", "gates", "approve", "reject", "notes", "tasks",
-    "agents", "triggers", "tables", "objects", "volumes", "locks", "budgets", "channels", "workers",
-    "pools", "namespaces", "usage", "audit",
-))  # fmt: skip
-
 
 class LazyGroup(Group):
     """A group that imports a command when it is invoked."""
@@ -291,17 +284,9 @@ def main() -> NoReturn:
     # Most commands are little but imports, and what these make is no garbage: looking through it, while
     # it grows and again at the exit, takes a fifth of their time.
     gc.set_threshold(_YOUNG_OBJECTS_MAX)
-    if sys.version_info >= (3, 15) and _runs_only_titan(sys.argv[1:]):
-        sys.set_lazy_imports("all")
     code = _flushed(run())
     gc.freeze()
     sys.exit(code)
-
-
-def _runs_only_titan(words: list[str]) -> bool:
-    """Whether the command loads no code of users, whose imports must have their effects at once."""
-    noun = words[0] if words else ""
-    return noun in _ONLY_TITAN and not any(f"{noun} {word}" in aliases.COMMANDS for word in words)
 
 
 def _flushed(code: int) -> int:

@@ -103,7 +103,7 @@ class Verb(Generic[P, A, B]):
 def shared_options(function: Callable[..., Any]) -> Any:
     """Return the `TypedDict` of a verb's `**options: Unpack[…]`, or None."""
     name = function.__annotations__.get("options", "").partition("Unpack[")[2].removesuffix("]")
-    return function.__globals__[name] if name else None
+    return getattr(inspect.getmodule(function), name) if name else None
 
 
 def _signature(function: Callable[..., Any]) -> inspect.Signature:
