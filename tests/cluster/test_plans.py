@@ -6,6 +6,7 @@ import asyncio
 import json
 
 import pytest
+from mcp.server.mcpserver.exceptions import ToolError
 
 from tests.cluster.cluster import titan
 from titan.api.security import RevokeAccessToken
@@ -227,3 +228,106 @@ async def test_the_plan_of_a_revocation_names_the_token_and_its_user(secure):
             await plan.apply()
             with pytest.raises(NotFound):
                 await admin.tokens.delete.plan(name)
+
+
+async def test_a_plan_does_not_delete_another_pipeline_of_that_name(shared):
+    pipelines = shared.client.pipelines
+    await pipelines.set("tmp", [TitanJob("a", command="true")])
+    url = f"http://{shared.masters[0].http}/api/v1/pipelines/tmp"
+    async with shared.session(headers=CHANGES) as http:
+        shown = await (await http.delete(url, params={"dry_run": "true"})).json()
+        assert (shown["versions"], shown["plan"]) == (1, (await pipelines.delete.plan("tmp")).id)
+        await pipelines.delete("tmp")
+        await pipelines.set("tmp", [TitanJob("b", command="true")])
+        for plan in (shown["plan"], ""):  # An unset variable gives the second.
+            assert (await http.delete(url, params={"if_plan": plan})).status == 409
+        plan = (await pipelines.delete.plan("tmp")).id
+        assert (await (await http.delete(url, params={"if_plan": plan})).json())["versions"] == 1
+
+
+async def test_the_plan_of_a_restriction_names_what_loses_the_secret(shared):
+    secrets = shared.client.secrets
+    await secrets.set("KEY", "a long value")
+    for name in ("etl", "mail"):
+        await shared.client.pipelines.set(name, [TitanJob("a", command="true", secrets=["KEY"])])
+    assert (await secrets.set.plan("KEY", None, pipelines=["e*"])).effects[1:] == [
+        "Only these pipelines may use it: e*.",
+        "These use it when they next start: pipeline etl.",
+        "These fail, because they may not use it: pipeline mail.",
+    ]
+
+
+async def test_a_plan_is_out_of_date_once_its_new_code_is_edited(shared, tmp_path):
+    client, script = shared.client, tmp_path / "x.sh"
+    (tmp_path / "p.yaml").write_text("jobs: [{id: x, command: sh x.sh}]")
+    script.write_text("exit 1")
+    run = await client.runs.submit_yaml(tmp_path / "p.yaml")
+    await run.wait()
+    script.write_text("echo shown")
+    plan = await client.runs.rerun.plan(run, code=tmp_path)
+    repair = await client.runs.repair(run, code=tmp_path, dry_run=True)
+    assert plan.effects[1:] == ["It takes the new code."]
+    script.write_text("echo not shown")
+    with pytest.raises(Conflict, match="out of date"):
+        await plan.apply()
+    with pytest.raises(Conflict, match="out of date"):
+        await client.runs.repair(run, code=tmp_path, if_plan=repair.plan)
+    await (await client.runs.rerun.plan(run, code=tmp_path)).apply()
+    assert await run.wait() == "COMPLETED"
+
+
+async def test_a_planned_cancellation_is_refused_once_the_run_has_completed(shared):
+    client, masters = shared.client, {"TITAN_MASTERS": shared.addresses[0]}
+    run = await client.runs.submit("ship", [TitanJob("ok", type="gate")])
+    await shared.wait_until(lambda: client.gates.list(run), bool, timeout_s=20)
+    server = TitanServer(Service(client, name="", limits=Limits()))
+    asked = {"run": run.id, "changes": [{"cancel_run": True}]}
+    text = (await server.call_tool("plan_change", asked)).content[0].text
+    plan = await client.runs.cancel.plan(run)
+    await client.gates.approve("ok", run=run)
+    assert await run.wait() == "COMPLETED"
+    with pytest.raises(ToolError, match="already_over"):
+        await server.call_tool("apply_change", {"plan": text.split("'")[-2]})
+    assert (await titan("cancel", run.id, "--if-plan", plan.id, env=masters))[0] == 5
+
+
+CHARGES = """
+from titan.sdk import pipeline, step, task
+
+@task(retries=1, retry_backoff=0)
+def pay():
+    step("charge", lambda: 1)
+    raise ValueError
+
+if __name__ == "__main__":
+    with pipeline("orders") as orders:
+        pay()
+    orders.submit().wait()
+"""
+
+
+async def test_a_replay_of_dead_letters_says_what_its_options_do(shared, tmp_path):
+    (tmp_path / "orders.py").write_text(CHARGES)
+    how = {"env": {"TITAN_MASTERS": shared.addresses[0]}, "cwd": tmp_path}
+    ran = await titan("orders.py", **how)
+    assert await shared.client.dlq.list(), ran
+    for dry_run in (["--dry-run"], []):
+        code, _, said = await titan("dlq", "replay", "--all", "--start-over", *dry_run, **how)
+        assert (code, "repeating 1 recorded step" in said) == (0, True), said
+    await shared.client.runs.wait("orders")
+    code, _, said = await titan("dlq", "replay", "--all", "--latest", "--dry-run", **how)
+    assert (code, "saved" in said) == (5, True), said
+
+
+async def test_a_plan_to_restore_a_volume_in_use_is_refused_like_the_restore(shared, tmp_path):
+    client, file = shared.client, tmp_path / "p.yaml"
+    file.write_text("jobs: [{id: a, command: 'true', volumes: {data: data}}]")
+    await (await client.runs.submit_yaml(file)).wait()
+    await client.volumes.snapshot("data")
+    file.write_text("jobs: [{id: a, command: sleep 600, volumes: {data: data}}]")
+    await client.runs.submit_yaml(file)
+    await shared.wait_until(lambda: client.volumes.get("data"), lambda it: it.run, timeout_s=20)
+    for attempt in (client.volumes.restore.plan, client.volumes.restore):
+        with pytest.raises(Conflict, match="is in use"):
+            await attempt("data")
+    assert "stops, and starts again" in str(await client.volumes.restore.plan("data", stop=True))

@@ -20,6 +20,7 @@ class PlanChange(Query, frozen=True, kw_only=True, tag="change.plan"):
     since: ClassVar[int] = 13
     command: bytes = b""
     secret: str = ""
+    allowed: tuple[str, ...] | None = None  # as in `PutSecret`
 
 
 class Plan(msgspec.Struct, frozen=True):

@@ -8,7 +8,7 @@ keep nothing about a repair: repeating one selects whatever is left.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -57,7 +57,7 @@ class Repairer:
         *,
         in_batches: bool = True,
         on_progress: Callable[[RepairProgress], None] | None = None,
-        if_plan: str = "",
+        if_plan: str | None = None,
     ) -> RepairPlan:
         """Select the runs, and plan those that are in no batch.
 
@@ -77,8 +77,8 @@ class Repairer:
                 await self._check_filter("label", label, hint=plan.incomplete)
             for parameter in self.repair.parameters:
                 await self._check_filter("parameter", parameter, hint=plan.incomplete)
-        plan = replace(plan, plan=plan_id(affected_by(plan)))
-        if if_plan and if_plan != plan.plan:
+        plan = replace(plan, plan=plan_id(affected_by(plan, self._codes.values())))
+        if if_plan not in (None, plan.plan):
             raise outdated([count_words(plan)])
         return plan
 
@@ -210,13 +210,14 @@ def _joined(result: RepairView, part: RepairView) -> RepairView:
     return replace(result, **lists, unlisted=unlisted, dependents=dependents)
 
 
-def affected_by(view: RepairView) -> object:
+def affected_by(view: RepairView, codes: Iterable[UseCode]) -> object:
     """Return what identifies a plan. The jobs that a cancellation meets change while a person reads it."""
     if view.action == "cancel":
         runs: list[object] = [(run.run, run.selected) for run in view.runs]
     else:
         runs = [replace(run, latest_version=0) for run in view.runs]
-    return view.action, runs, [stop.schedule for stop in view.backfills], view.batches
+    files = sorted({(code.bundle, code.source_file) for code in codes})
+    return view.action, runs, [stop.schedule for stop in view.backfills], view.batches, files
 
 
 def count_words(view: RepairView) -> str:

@@ -22,6 +22,7 @@ from titan.api.nouns import all_operations
 from titan.api.nouns.reruns import RepairOptions, repairer_of, selected_repair
 from titan.api.nouns.run_changes import RunChanges
 from titan.api.operations.names import Pick
+from titan.api.operations.verbs import ChangePlan, Work
 from titan.api.repair_batches import Repairer, count_words
 from titan.api.repairs import (
     RepairPlan,
@@ -111,11 +112,12 @@ class ChangeTools(Tools):
             raise InvalidSpec('{"cancel_run": true} cannot be combined with other changes')
         edits = RunEdits()
         said = [f"run {run}, revision {view.revision}:"]
-        said += [await self._plan(edits, change, view, jobs) for change in changes]
+        said += [await self._plan(edits, asked, view, jobs) for asked in changes]
         query = CountSteps(run=view.id, edits=tuple(edits.edits), in_full=True)
         if losses := loss_words([await self.client._session.read(query, StepCounts)]):
             said.append(f"this means {losses}")
-        said.append(self._plans.keep(partial(self._apply_edits, view, None if cancels else edits)))
+        change = await self.client.runs.cancel.plan(run) if cancels else edits
+        said.append(self._plans.keep(partial(self._apply, view, change)))
         return "\n".join(said)
 
     @tool
@@ -156,19 +158,19 @@ class ChangeTools(Tools):
         """Apply the plan that another tool has shown. Refuses what has changed since."""
         return await self._plans.take(plan)()
 
-    async def _apply_edits(self, shown: RunView, edits: RunEdits | None) -> str:
-        """Without `edits`, it cancels the run."""
+    async def _apply(self, shown: RunView, change: RunEdits | ChangePlan[Work[Any]]) -> str:
+        """Apply edits, or the plan that cancels the run."""
         run, revision = shown.id, shown.revision
         if (now := (await self.client.runs.get(run)).revision) != revision:
             raise Conflict(
                 f"run {run} is now at revision {now}; the plan is for {revision}",
                 hint="call plan_change again",
             )
-        if edits is None:
-            await self.client.runs.cancel(run)
+        if isinstance(change, ChangePlan):
+            await change.apply()
             return f"run {run} is cancelled"
         now = await self.client.runs.mutate(
-            run, edits, if_revision=revision, reason="by an assistant"
+            run, change, if_revision=revision, reason="by an assistant"
         )
         return f"done; run {run} is at revision {now}"
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import builtins
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Unpack
 
@@ -13,10 +13,12 @@ from msgspec.structs import replace
 from titan.api.jobs import JobView
 from titan.api.mutations import DeadView, ListDead, MutateRun, Rerun
 from titan.api.nouns.reruns import RerunOptions, has_options, repair_command
+from titan.api.operations.caller import Write
 from titan.api.operations.declarations import Change, Lookup, PlannedChange
 from titan.api.operations.lists import within
 from titan.api.operations.names import JobName, Pick, RunName, job_and_run, job_named
-from titan.api.operations.verbs import M, Noun, verb
+from titan.api.operations.verbs import Asynchronous, M, Noun, verb
+from titan.api.repairs import RepairRun
 from titan.api.rules import Can, counted
 from titan.api.states import JobState
 from titan.common.moments import Moment, timestamp_ms_of
@@ -134,13 +136,24 @@ class Dlq(Noun[M]):
             text=text,
         )
         wanted = [(letter.run, letter.job) for letter in letters if not letter.left_out]
-        if dry_run:
-            return len(wanted)
-        count, refusals = await self._replay(wanted, options, reason=reason)
+        dlq = self._announcing(lambda _: None, dry_run=True) if dry_run else self
+        count, refusals = await dlq._replay(wanted, options, reason=reason)
         if refusals:
             why = f"{counted(count, 'dead letter')} will run again, but not all: {refusals[0]}"
             raise Conflict(why, reason="not_replayed")
         return count
+
+    def _announcing(self, say: Callable[[str], object], *, dry_run: bool) -> Dlq[Asynchronous]:
+        """Return the noun with writes that first say what the options do. A dry run writes nothing."""
+
+        async def write(change: Write) -> None:
+            if isinstance(change, RepairRun):  # Without options, a replay keeps all progress.
+                for effect in (await self._session.plan(change)).effects:
+                    say(effect)
+            if not dry_run:
+                await self._write(change)
+
+        return Dlq(self._session, client=self._client, writer=write)
 
     async def _replay(
         self, letters: Sequence[tuple[RunId, JobId]], options: RerunOptions, *, reason: str

@@ -173,7 +173,7 @@ class RunChanges(Noun[M]):
         runs: RunName | Iterable[RunName] | None = None,
         *,
         dry_run: bool = False,
-        if_plan: str = "",
+        if_plan: str | None = None,
         reason: str = "",
         before_change: Callable[[RepairView], None] | None = None,
         on_progress: Callable[[RepairProgress], None] | None = None,

@@ -6,7 +6,7 @@ __lazy_modules__ = ["titan.api.commands", "titan.api.plans"]
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, ClassVar, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, TypeAlias, TypeVar, cast
 
 import msgspec
 
@@ -134,7 +134,8 @@ class Caller(ABC):
         """Ask a master what the change would do now."""
         if isinstance(change, ClientCommand):
             return await self.read(PlanChange(command=encode_command(change)), Plan)
-        return await self.read(PlanChange(secret=getattr(change, "name", "")), Plan)
+        secret = cast("PutSecret", change)  # A rotation has no plan.
+        return await self.read(PlanChange(secret=secret.name, allowed=secret.allowed), Plan)
 
     async def check_plan(self, change: Write, plan_id: str) -> None:
         """Raise `Conflict` unless the change would still do what that plan has said."""

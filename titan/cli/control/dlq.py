@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
 import click
@@ -102,31 +103,25 @@ def replay(call: VerbCall[int], *, job: tuple[str, ...], everything: bool) -> in
         found = await client.dlq.list(sys.maxsize, run=run, **filters)
         return [one for one in found if target.job in ("", one.job)]
 
-    if call["dry_run"]:
-        found = ask.run(matching)
-        _say_left_out(found)
-        _show([one for one in found if not one.left_out])
-        return 0
-
     async def work(client: AsyncClient) -> tuple[int, Sequence[str]]:
-        if target.job:
-            await client.dlq.replay(
-                target.job, run=target.run or None, reason=call["reason"], **options
-            )
+        noun = client.dlq._announcing(partial(output.say, err=True), dry_run=call["dry_run"])
+        if target.job and not call["dry_run"]:
+            await noun.replay(target.job, run=target.run or None, reason=call["reason"], **options)
             return 1, []
         found = await matching(client)
         _say_left_out(found)
-        letters = [(one.run, one.job) for one in found if not one.left_out]
-        return await client.dlq._replay(letters, options, reason=call["reason"])
+        found = [one for one in found if not one.left_out]
+        if call["dry_run"]:
+            _show(found)
+        letters = [(one.run, one.job) for one in found]
+        return await noun._replay(letters, options, reason=call["reason"])
 
     count, refusals = ask.run(about(target, work) if job else work)
     for why in refusals:
         output.say(f"not replayed: {why}", err=True)
-    if output.wants_json():
-        output.print_json({"replayed": count})
-    else:
+    if not call["dry_run"]:
         what = f"job {target}" if target.job else output.counted(count, "dead letter")
-        output.say(f"{what} will run again")
+        output.report(f"{what} will run again", replayed=count)
     return _EXIT_REFUSED if refusals else 0
 
 

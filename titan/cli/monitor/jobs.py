@@ -24,7 +24,7 @@ from titan.api.shown import shown_amount, shown_name
 from titan.api.states import SUSPENDED, AttemptRecord
 from titan.api.steps import CountSteps, StepView
 from titan.cli import ask, output
-from titan.cli.derived import VerbCall, is_dry_run, plan_options, takes
+from titan.cli.derived import VerbCall, has_plan_option, is_dry_run, plan_options, takes
 from titan.cli.display.attention import print_attention
 from titan.cli.display.job_table import JOB_COLUMNS, job_row, print_folded, print_jobs
 from titan.cli.display.losses import warn_of_change
@@ -426,7 +426,7 @@ def cancel(*, what: tuple[str, ...], in_run: str, clean_up: bool, reason: str) -
         jobs = await _suspended(client, found, state=ended or "PENDING") if may_matter else []
         held = [job.id for job in jobs if job.reason == old_records.CAUSE]
         running = await _running(client, found) if clean_up and not ended else []
-        if not ended:
+        if not ended or has_plan_option():
             verb = Jobs.cancel if found.job else RunChanges.cancel
             call = VerbCall(verb, run=found.run, job=found.job or None)
             await call.run(client, reason=reason, clean_up=clean_up)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from typing import NamedTuple
 
 import msgspec
 
@@ -12,7 +13,7 @@ from titan.fsm.state.features import Feature
 from titan.fsm.state.model import Job, Run, State
 from titan.spec import secrets
 from titan.spec.messages import msg
-from titan.spec.namespaces import as_option, qualified
+from titan.spec.namespaces import as_option, plain, qualified
 from titan.spec.version_gates import Since
 
 
@@ -31,18 +32,28 @@ def names_of(job: Job) -> tuple[str, ...]:
     return secrets.names_in(_decode(job.spec).secrets) if job.features & Feature.SECRETS else ()
 
 
-def declared(state: State) -> Iterator[tuple[str, str]]:
-    """The services, saved pipelines and triggers of one namespace, each after a secret that it names."""
+class DeclaredUse(NamedTuple):
+    """What needs a secret. A restriction of the secret must match one of its `names`."""
+
+    secret: str
+    description: str
+    names: tuple[str, ...]
+
+
+def declared(state: State) -> Iterator[DeclaredUse]:
+    """The secrets that the services, saved pipelines and triggers of one namespace name."""
     for service, deployed in state.services.items():
         for run in filter(None, map(state.runs.get, (deployed.current, deployed.candidate))):
             if (job := run.jobs.get(deployed.name)) is not None and not job.state.is_over:
-                yield from ((name, f"service {service}") for name in names_of(job))
+                for name in names_of(job):
+                    yield DeclaredUse(name, f"service {service}", (run.name, run.pipeline))
     for pipeline, saved in state.pipelines.items():
         for spec in _decode_all(saved.latest.jobs) if b"secrets" in saved.latest.jobs else ():
-            yield from ((name, f"pipeline {pipeline}") for name in secrets.names_in(spec.secrets))
+            for name in secrets.names_in(spec.secrets):
+                yield DeclaredUse(name, f"pipeline {pipeline}", (pipeline,))
     for trigger, known in state.triggers.items():
         if known.spec.secret:
-            yield known.spec.secret, f"trigger {trigger}"
+            yield DeclaredUse(known.spec.secret, f"trigger {trigger}", (plain(known.pipeline),))
 
 
 def why_not_jobs(

@@ -10,7 +10,8 @@ from titan.fsm.state.model import State
 def list_secrets(state: State, _: ListSecrets) -> list[SecretView]:
     """By name."""
     needed_by: dict[str, dict[str, None]] = {}
-    for name, use in (*uses.declared(state), *reserved.described(state)):
+    declared = ((use.secret, use.description) for use in uses.declared(state))
+    for name, use in (*declared, *reserved.described(state)):
         needed_by.setdefault(name, {})[use] = None
     return [
         SecretView(

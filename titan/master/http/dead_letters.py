@@ -10,7 +10,7 @@ import msgspec
 
 from titan.api.mutations import CountDead, ListDead, MutateRun
 from titan.api.nouns.dlq import Dlq
-from titan.api.nouns.reruns import RerunOptions
+from titan.api.nouns.reruns import RerunOptions, has_options
 from titan.api.repairs import RepairRun
 from titan.api.rules import Can
 from titan.ids import JobId, RunId
@@ -66,12 +66,16 @@ class Which(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
 
 class Replayed(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The number of jobs replayed, and why each run was `left_out`. With `more`, further letters match."""
+    """The number of jobs replayed, and why each run was `left_out`. With `more`, further letters match.
+
+    The dry run of a replay with options says in `effects` what they do.
+    """
 
     replayed: int
     more: bool
     left_out: list[str] = []
     batches: list[list[Letter]] = []
+    effects: list[str] = []
 
 
 async def count_dead(api: Api, call: Call) -> Counted:
@@ -99,8 +103,18 @@ async def replay(api: Api, call: Call) -> Replayed:
         (list(which.letters), []) if which.letters else await _matching(api, which, most)
     )
     more = not which.letters and len(letters) == most
+    caller, wanted = HttpCaller(api, changes=True), [(it.run, it.job) for it in letters]
+    options = cast(
+        "RerunOptions", {name: getattr(which, name) for name in RerunOptions.__annotations__}
+    )
     if which.dry_run:
-        return Replayed(len(letters), more, left_out, _batches(letters))
+        effects: list[str] = []
+        replayed = len(wanted)
+        if has_options(options):
+            planning = Dlq[Any](caller)._announcing(effects.append, dry_run=True)
+            replayed, refusals = await planning._replay(wanted, options, reason="")
+            left_out += refusals
+        return Replayed(replayed, more, left_out, _batches(letters), effects)
     key, parts = call.idempotency_key, count(1)
 
     def write(command: object) -> Awaitable[Done]:
@@ -109,11 +123,7 @@ async def replay(api: Api, call: Call) -> Replayed:
             return api.write(command, key=key, part=next(parts))
         return api.write(command, key=key and f"{key}/{command.run}")
 
-    dlq = Dlq[Any](HttpCaller(api, changes=True), writer=write)
-    options = cast(
-        "RerunOptions", {name: getattr(which, name) for name in RerunOptions.__annotations__}
-    )
-    replayed, refusals = await dlq._replay([(it.run, it.job) for it in letters], options, reason="")
+    replayed, refusals = await Dlq[Any](caller, writer=write)._replay(wanted, options, reason="")
     return Replayed(replayed, more, [*left_out, *refusals])
 
 

@@ -41,8 +41,8 @@ class Planned(msgspec.Struct, frozen=True, kw_only=True):
         bool, msgspec.Meta(description="Only answer with the `effects` and their `plan`.")
     ] = False
     if_plan: Annotated[
-        str, msgspec.Meta(description="Refuse with 409 unless this is still the `plan`.")
-    ] = ""
+        str | None, msgspec.Meta(description="Refuse with 409 unless this is still the `plan`.")
+    ] = None
 
 
 class DryRun(msgspec.Struct, frozen=True):
@@ -128,7 +128,7 @@ async def commit(api: Api, call: Call, write: Write, answer: type[Changed]) -> C
     if getattr(sent, "dry_run", False):
         plan = await caller.plan(write)
         return DryRun(api.state.index, plan.effects, plan.id)
-    if plan_id := getattr(sent, "if_plan", ""):
+    if (plan_id := getattr(sent, "if_plan", None)) is not None:
         await api.catch_up()
         if api.recall(call.idempotency_key) is None:
             await caller.check_plan(write, plan_id)

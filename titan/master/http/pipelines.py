@@ -9,6 +9,7 @@ from typing import Any, Final
 
 import msgspec
 
+from titan.api.operations.declarations import Outcome
 from titan.api.pipelines import (
     DeletePipeline,
     GetPipeline,
@@ -21,17 +22,17 @@ from titan.fsm.pipelines.starters import starter_warnings
 from titan.ids import RunId, is_run_id, new_run_id
 from titan.master.http.api import Api
 from titan.master.http.endpoint import Call, Endpoint, Waiting
+from titan.master.http.operations import DryRun, Planned, commit
 from titan.master.http.task_calls import WaitQuery, call_task
 from titan.master.http.task_results import Started
 from titan.spec.inputs import scalars
 from titan.spec.scopes import may_only_call
 
 
-class WhichQuery(msgspec.Struct, frozen=True, kw_only=True):
-    """The version; 0 means all versions, whose deletion `dry_run` only previews."""
+class WhichQuery(Planned, frozen=True, kw_only=True):
+    """The version; 0 means all versions."""
 
     version: int = 0
-    dry_run: bool = False
 
 
 class Start(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -51,11 +52,16 @@ class Start(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Deleted(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The number of versions deleted. `warnings` name the schedules and triggers that will fail."""
+    """The number of versions deleted. `warnings` name the schedules and triggers that will fail.
+
+    A dry run also has `effects` in sentences, and their `plan`.
+    """
 
     index: int
     versions: int
     warnings: list[str] = []
+    effects: list[str] = []
+    plan: str = ""
 
 
 async def start(api: Api, call: Call) -> Started | Waiting:
@@ -88,15 +94,15 @@ async def start(api: Api, call: Call) -> Started | Waiting:
 async def delete(api: Api, call: Call) -> Deleted:
     """Its schedules and triggers stay."""
     command = DeletePipeline(name=call.path["name"], version=call.query.version)
-    if call.query.dry_run:
-        if command.version:
-            raise UserError("dry_run previews only the deletion of all versions")
-        await api.catch_up()
-        versions = api.read(GetPipeline(name=command.name)).versions
-        warnings = plan(api.state, (command,))[command.name].warnings
-        return Deleted(api.state.index, len(versions), warnings)
-    done = await api.write(command, key=call.idempotency_key)
-    return Deleted(done.index, done.value, starter_warnings(api.state, command.name))
+    done = await commit(api, call, command, Outcome)
+    if isinstance(done, Outcome):
+        return Deleted(done.index, int(done.done), starter_warnings(api.state, command.name))
+    assert isinstance(done, DryRun)
+    if command.version:
+        return Deleted(done.index, 1, effects=done.effects, plan=done.plan)
+    versions = api.read(GetPipeline(name=command.name)).versions
+    warnings = plan(api.state, (command,))[command.name].warnings
+    return Deleted(done.index, len(versions), warnings, done.effects, done.plan)
 
 
 _PIPELINE: Final = "/api/v1/pipelines/{name}"

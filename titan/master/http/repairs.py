@@ -30,7 +30,7 @@ class RepairRequest(repairs.Repair, frozen=True, kw_only=True, forbid_unknown_fi
     shown.
     """
 
-    if_plan: str = ""
+    if_plan: str | None = None
     by: str = ""
     reason: str = ""
 

@@ -94,7 +94,8 @@ async def prune(api: Api, call: Call) -> Pruned:
     if body.dry_run:
         plan = await invocation.plan()
         return Pruned(effects=plan.effects, plan=plan.id)
-    return Pruned(await (invocation.apply(body.if_plan) if body.if_plan else invocation.run()))
+    pruning = invocation.run() if body.if_plan is None else invocation.apply(body.if_plan)
+    return Pruned(await pruning)
 
 
 ENDPOINTS: Final = (

@@ -65,9 +65,11 @@ from titan.errors import Conflict, NotFound, UserError
 from titan.fsm.cluster import definition_plan
 from titan.fsm.dates.superseded import leads_to_table
 from titan.fsm.jobs.retention import why_not_deleted
+from titan.fsm.secrets import uses
 from titan.master.history.reading import Reading
 from titan.security.permissions import Principal, need
 from titan.spec.byte_sizes import format_size
+from titan.spec.secrets import is_allowed
 from titan.wire.messages import WriteDone
 from titan.wire.refusals import refusal
 
@@ -97,7 +99,7 @@ async def plan_change(
 ) -> Plan:
     """Raises `NotFound`, and the refusals that can be foreseen."""
     if query.secret:
-        effects = _of_new_secret(reading, query.secret)
+        effects = _of_new_secret(reading, query.secret, allowed=query.allowed)
     else:
         try:
             command = decode_client_command(query.command)
@@ -206,7 +208,7 @@ async def _of_repair(command: RepairRun, reading: Reading) -> list[str]:
         start_over=command.start_over,
         clean_up=command.clean_up,
     )
-    return _repair_effects(await _repair_plan(reading, repair, code=command.code))
+    return _repair_effects(await _repair_plan(reading, repair, code=command.code), command.code)
 
 
 async def _repair_plan(
@@ -222,13 +224,15 @@ async def _repair_plan(
     return plan
 
 
-def _repair_effects(plan: RepairPlan) -> list[str]:
+def _repair_effects(plan: RepairPlan, code: UseCode | None = None) -> list[str]:
     run, title = plan.runs[0], run_title(plan.runs[0])
     text = f"In {title}, this {repair_words(run, plan.action, dry_run=True)}."
     if run.new_run:
         text = f"The {title} {repair_words(run, plan.action, dry_run=True)}."
     following = [f"It would then run {dependent.words}." for dependent in plan.dependents]
-    return [Facts(text, affected_by(plan)), *following]
+    codes = [] if code is None else [code]
+    new_code = [Remark("It takes the new code.")] * len(codes)
+    return [Facts(text, affected_by(plan, codes)), *new_code, *following]
 
 
 # --- definitions ----------------------------------------------------------------------------------
@@ -238,10 +242,14 @@ def _repair_effects(plan: RepairPlan) -> list[str]:
 async def _of_pipeline(command: DeletePipeline, reading: Reading) -> list[str]:
     pipeline: PipelineView = reading.read(GetPipeline(name=command.name, version=command.version))
     if command.version:
-        return [f"This deletes version {command.version} of {command.name}."]
+        text = f"This deletes version {command.version} of {command.name}."
+        return [Facts(text, (text, pipeline.saved_ms))]
     versions = counted(len(pipeline.versions), "version")
     effects: list[str] = [
-        Facts(f"This deletes {versions} of {command.name}.", (command.name, pipeline.versions))
+        Facts(
+            f"This deletes {versions} of {command.name}.",
+            (command.name, pipeline.versions, pipeline.saved_ms),
+        )
     ]
     effects += definition_plan.plan(reading.state, (command,))[command.name].warnings
     page: TablePage = reading.read(ListTables(pipeline=command.name))
@@ -301,14 +309,26 @@ async def _of_secret(command: RemoveSecret, reading: Reading) -> list[str]:
     return [text, *_naming("These fail until you set it again: {}.", secret.needed_by)]
 
 
-def _of_new_secret(reading: Reading, name: str) -> list[str]:
+def _of_new_secret(reading: Reading, name: str, *, allowed: Sequence[str] | None) -> list[str]:
     if (secret := _secret(reading, name)) is None:
         return [f"This creates the secret {name[:200]}."]
     text = Facts(
         f"This changes the secret {name}, which {secret.set_by or 'somebody'} has set.",
         (name, secret.set_ms),
     )
-    return [text, *_naming("These use it when they next start: {}.", secret.needed_by)]
+    allowed = secret.allowed if allowed is None else allowed
+    excluded = [
+        use.description
+        for use in uses.declared(reading.state)
+        if use.secret == name and not is_allowed(allowed, use.names)
+    ]
+    users = [use for use in secret.needed_by if use not in excluded]
+    return [
+        text,
+        *_naming("Only these pipelines may use it: {}.", allowed),
+        *_naming("These use it when they next start: {}.", users),
+        *_naming("These fail, because they may not use it: {}.", excluded),
+    ]
 
 
 @_effects.register
@@ -356,16 +376,17 @@ def _volume(reading: Reading, name: str) -> VolumeView:
     return found[0]
 
 
+def _in_use(volume: VolumeView, *, hint: str) -> Conflict:
+    why = f"volume '{volume.name}' is in use by '{volume.job}' of run {volume.run}"
+    return Conflict(why, hint=hint, reason="volume_in_use")
+
+
 @_effects.register
 async def _of_volume(command: DeleteVolume, reading: Reading) -> list[str]:
     """Raises `Conflict` for a volume that a job on an online worker uses."""
     volume = _volume(reading, command.name)
     if volume.run and not volume.unreachable_writer:
-        raise Conflict(
-            f"volume '{volume.name}' is in use by '{volume.job}' of run {volume.run}",
-            hint="stop that job first",
-            reason="volume_in_use",
-        )
+        raise _in_use(volume, hint="stop that job first")
     place = f" on {volume.worker_name}" if volume.worker_name else ""
     size = format_size(sum(one.size_bytes for one in volume.snapshots))
     folders = counted(sum(one.state == "replaced" for one in volume.folders), "replaced folder")
@@ -386,6 +407,8 @@ async def _of_content(command: RestoreVolume | AdoptFolder, reading: Reading) ->
     else:
         raise NotFound(f"volume '{volume.name}' has no snapshot")
     effects: list[str] = [Facts(text, (text, volume.used_ms)), "Its current folder is kept."]
+    if volume.run and not (command.stop or volume.unreachable_writer):
+        raise _in_use(volume, hint="stop that job first, or pass --stop")
     if volume.run and command.stop:
         effects.append(f"The job {volume.run}/{volume.job} stops, and starts again.")
     return effects

@@ -19,7 +19,7 @@ import { useIsLoaded, useWorld } from "../state/store";
 import { Allowed } from "../ui/allowed";
 import { Confirm } from "../ui/confirm";
 import { countOf } from "../ui/count";
-import { useDryRun } from "../ui/dry-run";
+import { type Plan, useDryRun } from "../ui/dry-run";
 import { Description, Empty, Marked, Panel, StateBadge } from "../ui/parts";
 import { RelativeTime } from "../ui/relative-time";
 import { Tabs } from "../ui/tabs";
@@ -160,10 +160,10 @@ function Delete({ name, onClose }: { readonly name: string; readonly onClose: ()
   const { client } = useLive();
   const [, go] = useLocation();
   const path = `/api/v1${pipelinePath(name)}`;
-  const plan = useDryRun<{ versions: number }>("DELETE", `${path}?dry_run=true`);
+  const plan = useDryRun<Plan>("DELETE", `${path}?dry_run=true`);
   return (
-    <Confirm title={`Delete ${name}`} verb="Delete" plan={plan} onClose={onClose} act={() => client.change("DELETE", path)} onDone={() => go("/pipelines")}>
-      {plan.answer && `This deletes ${countOf(plan.answer.versions, "version")}. `}Active runs continue.
+    <Confirm title={`Delete ${name}`} verb="Delete" plan={plan} onClose={onClose} act={() => client.change("DELETE", `${path}?if_plan=${plan.answer?.plan ?? ""}`)} onDone={() => go("/pipelines")}>
+      Active runs continue.
     </Confirm>
   );
 }

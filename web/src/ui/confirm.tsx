@@ -22,6 +22,8 @@ interface Props {
 
 export function Confirm({ title, verb, refusal = "Cancel", children, plan, act, onClose, onDone, isDanger = true, isReady = true }: Props) {
   const state = useAct();
+  const warnings = warningsOf(plan?.answer);
+  const effects = ((plan?.answer as { effects?: readonly string[] } | null | undefined)?.effects ?? []).filter((text) => !warnings.includes(text));
   async function go() {
     const done = await state.run(async () => {
       await act();
@@ -36,8 +38,8 @@ export function Confirm({ title, verb, refusal = "Cancel", children, plan, act, 
       <form className="stack" onSubmit={(event) => (event.preventDefault(), void go())}>
         <div>{children}</div>
         {plan?.answer === null && plan.problem === "" && <p role="status">Checking…</p>}
-        {(plan?.answer as { effects?: readonly string[] } | null | undefined)?.effects?.map((text) => <p key={text}>{text}</p>)}
-        <Warnings of={warningsOf(plan?.answer)} />
+        {effects.map((text) => <p key={text}>{text}</p>)}
+        <Warnings of={warnings} />
         {(state.problem || plan?.problem) && <p className="problem">{state.problem || plan?.problem}</p>}
         <div className="actions">
           <button type="submit" className={isDanger ? "danger" : "primary"} disabled={state.isBusy || !isReady || plan?.answer === null}>
