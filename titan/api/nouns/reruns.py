@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, TypedDict
 
 from msgspec.structs import replace
@@ -20,8 +20,9 @@ from titan.api.repair_batches import Repairer
 from titan.api.repairs import ACTIONS, Action, Repair, RepairPlan, RepairRun
 from titan.api.runs import RunView
 from titan.common.moments import Moment, timestamp_ms_of
-from titan.errors import UserError
+from titan.errors import LimitExceeded, UserError
 from titan.ids import JobId, RunId
+from titan.limits import REPAIR_RUNS_MAX
 from titan.spec.dates import Day
 from titan.spec.model import Scalar
 
@@ -120,8 +121,17 @@ async def selected_repair(
     given = list(runs) if isinstance(runs, Iterable) and not isinstance(runs, str) else [runs]
     if not given or (options.get("dates") is not None and not repair.dates):
         return None
-    named = [await session.run_id(run, Pick.ONLY) for run in given if run is not None]
-    return replace(repair, runs=tuple(named))
+    return replace(repair, runs=await run_ids(session, [run for run in given if run is not None]))
+
+
+async def run_ids(session: Caller, names: Sequence[RunName]) -> tuple[RunId, ...]:
+    """Resolve the runs of a repair. Each name may take queries, so too many are refused first."""
+    if len(names) > REPAIR_RUNS_MAX:
+        raise LimitExceeded(
+            f"{len(names)} runs are named; one repair takes at most {REPAIR_RUNS_MAX}",
+            hint="select them with filters",
+        )
+    return tuple([await session.run_id(name, Pick.ONLY) for name in names])
 
 
 async def repairer_of(session: Caller, repair: Repair, *, reason: str) -> Repairer:

@@ -8,15 +8,14 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from titan.api import repairs
-from titan.api.nouns.reruns import repairer_of
-from titan.api.operations.names import Pick
+from titan.api.nouns.reruns import repairer_of, run_ids
 from titan.api.repair_batches import Repairer
 from titan.api.repairs import Repaired, RepairRun, RepairView, RunRepair
 from titan.api.rules import Can
 from titan.api.schedules import StopBackfill
 from titan.fsm.kernel.outcomes import Applied, Outcome
 from titan.ids import RunId
-from titan.limits import REPAIR_RUNS_MAX, REPAIR_WRITES_AT_ONCE
+from titan.limits import REPAIR_WRITES_AT_ONCE
 from titan.master.http.api import Api
 from titan.master.http.caller import HttpCaller
 from titan.master.http.endpoint import Call, Endpoint
@@ -72,7 +71,7 @@ async def repair(api: Api, call: Call) -> RepairView:
     view = await repairer.finish(plan)
     await api.catch_up()
     outcomes: dict[RunId, Outcome | None] = {}
-    named_runs = parts or repairer.repair.runs[:REPAIR_RUNS_MAX]
+    named_runs = parts or repairer.repair.runs
     async for runs in in_slices(named_runs, size=REPAIR_WRITES_AT_ONCE):
         outcomes |= {run: api.recall(**named(run)) for run in runs}
     return _completed(view, outcomes)
@@ -102,7 +101,7 @@ async def _repairer(api: Api, asked: repairs.Repair, *, by: str = "", reason: st
     """Each plan catches up, so a run that another master has just repaired is not selected again."""
     caller = HttpCaller(api, changes=True, owner=by)
     fields = {name: getattr(asked, name) for name in repairs.Repair.__struct_fields__}
-    fields["runs"] = tuple([await caller.run_id(run, Pick.ONLY) for run in asked.runs])
+    fields["runs"] = await run_ids(caller, asked.runs)
     return await repairer_of(caller, repairs.Repair(**fields), reason=reason)
 
 
