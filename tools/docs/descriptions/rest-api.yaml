@@ -20,7 +20,6 @@ Query parameters:
   follow: Keep streaming new output.
   grep: Return only matching lines.
   keys: Include key-value changes.
-  dry_run: Only report what would happen.
   kind: Filter by object type.
   label: Filter by `key` or `key=value`. Repeat to require several.
   length: Return only this many bytes from the start.
