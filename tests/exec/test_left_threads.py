@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
+import weakref
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from multiprocessing.pool import ThreadPool
@@ -106,3 +107,21 @@ async def test_an_event_loop_may_stay_once_the_projects_coroutines_are_done(left
     loop.call_soon_threadsafe(loop.stop)
     thread.join()
     loop.close()
+
+
+def test_a_look_keeps_no_variable_of_a_thread_alive(left: Left, stop: threading.Event) -> None:
+    held, started = [], threading.Event()
+
+    def work() -> None:
+        value = threading.Event()
+        held.append(weakref.ref(value))
+        started.set()
+        stop.wait()
+
+    thread = threading.Thread(target=work)
+    thread.start()
+    started.wait()
+    assert left() == thread.name
+    stop.set()
+    thread.join()
+    assert held[0]() is None

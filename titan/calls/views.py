@@ -12,6 +12,7 @@ from typing import Any, Final
 from titan.calls.data_classes import fields_of
 from titan.calls.libraries import is_installed
 from titan.calls.variables import variables_of
+from titan.common.loaded_modules import loaded_module
 from titan.common.shared_memory import KINDS
 
 _PAIRS_MAX: Final = 1000  # whose bounds overlap, as those of a table's columns do
@@ -55,7 +56,7 @@ def _named(parts: Iterable[tuple[str, Any]]) -> Iterator[tuple[str, Any]]:
 
 
 def _pair(named: Iterable[tuple[str, Any]]) -> tuple[str, str] | None:
-    numpy, spans = sys.modules.get("numpy"), []
+    numpy, spans = loaded_module("numpy"), []
     for number, (name, given) in enumerate({id(one[1]): one for one in named}.values()):
         with contextlib.suppress(AttributeError, TypeError, RuntimeError):  # not in main memory
             array = given.detach().numpy() if hasattr(given, "detach") else given

@@ -15,6 +15,8 @@ import threading
 from collections.abc import Coroutine
 from typing import Any, NamedTuple, TypeVar
 
+from titan.common.loaded_modules import loaded_module
+
 T = TypeVar("T")
 
 
@@ -38,7 +40,7 @@ class BackgroundLoop(asyncio.SelectorEventLoop):
         super().__init__(self._own_selector)
 
     def run_forever(self) -> None:
-        greenlet = sys.modules.get("greenlet")
+        greenlet = loaded_module("greenlet")
         if greenlet is None or greenlet.getcurrent().parent is None:
             return super().run_forever()
         if not isinstance(tracer := greenlet.gettrace(), _Tracer):

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from contextvars import ContextVar
 from typing import Any, Final
 
+from titan.common.loaded_modules import loaded_module
 from titan.common.singletons import of_attempt
 
 KINDS: Final = frozenset(("ndarray", "memmap", "Tensor", "Parameter"))  # of arrays and tensors
@@ -53,7 +54,7 @@ def is_local_handle(value: Any) -> bool:
     kind = type(value)
     if kind.__name__ == "Connection":
         return kind.__module__ == "multiprocessing.connection"
-    managers = sys.modules.get("multiprocessing.managers")
+    managers = loaded_module("multiprocessing.managers")
     if managers is None or not issubclass(kind, managers.BaseProxy):
         return False
     # A proxy is rebuilt with the key of the process, which a program may set on both sides.

@@ -13,6 +13,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from titan.common.loaded_modules import loaded_module
 from titan.common.singletons import attempt_variables
 from titan.errors import InvalidSpec
 from titan.limits import WHO_CHARS_MAX
@@ -62,7 +63,7 @@ def who(through: str) -> str:
 def trace() -> str:
     """The `traceparent` of what this process does now, which a run continues: OpenTelemetry's current span
     where a program uses it, else what the environment says; "" without either."""
-    api: Any = sys.modules.get("opentelemetry.trace")  # whoever has a span has imported it
+    api: Any = loaded_module("opentelemetry.trace")  # whoever has a span has imported it
     if api is not None:
         now = api.get_current_span().get_span_context()
         if now.is_valid:

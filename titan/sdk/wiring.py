@@ -7,11 +7,11 @@ from __future__ import annotations
 
 __lazy_modules__ = ["titan.sdk.sync_client"]
 
-import sys
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from titan.common.loaded_modules import loaded_module
 from titan.sdk.runtime import Runtime
 from titan.sdk.sync_client import TaskContext, TitanClient
 from titan.sdk.user_code import loaded_code  # noqa: F401 - it notes the directory and variables now
@@ -34,7 +34,7 @@ class ClusterRuntime(Runtime):
     _is_loaded = False
 
     def direct(self, task: Task[..., Any]) -> Callable[..., Any]:
-        session = sys.modules.get("titan.sdk.futures.session")  # The first `submit` loads it.
+        session = loaded_module("titan.sdk.futures.session")  # The first `submit` loads it.
         return task._for_caller if session is None else partial(session.call_directly, task)
 
     def submit(

@@ -36,6 +36,7 @@ from titan.calls.python_version import OtherPython, caller_of, note_caller, othe
 from titan.calls.setup import run_once
 from titan.calls.values import PICKLED, Noted, decode_call, decode_result, noted_result, notes_in
 from titan.calls.variables import IMPORTING, SCRIPT_MODULE
+from titan.common.loaded_modules import loaded_module
 from titan.common.shared_memory import has_lost_writes
 from titan.common.singletons import OVERLAPPING, attempt_variables
 from titan.exec.functions.caller_console import CONSOLE
@@ -83,7 +84,7 @@ def _refusal(order: CallOrder, error: OtherPython) -> CallFailed:
 
 def _raise_refusal() -> None:
     """An adapter's refusal of a replay would come again in every retry."""
-    if (calls := sys.modules.get(_CALL_ORDER)) and (own := calls.used_order()) and own.refusal:
+    if (calls := loaded_module(_CALL_ORDER)) and (own := calls.used_order()) and own.refusal:
         own.is_function = True
         raise CallFailed(own.refusal)
 
@@ -161,7 +162,7 @@ class BoundCall(typing.NamedTuple):
         order = self.order
         if type(result) is Noted:  # the result of another job, copied
             return result
-        if (session := sys.modules.get(_SESSION)) is not None and order.serializer != "pickle":
+        if (session := loaded_module(_SESSION)) is not None and order.serializer != "pickle":
             result = session.resolved(result)
         encoded = self._stored(result)
         return self.target.answers.added(result, encoded) if order.answers_http else encoded
@@ -325,7 +326,7 @@ class Functions:
         """Return the call's result, once the calls that it has made with `task.submit` have ended."""
         try:
             result = get_result()
-            if (session := sys.modules.get(_SESSION)) is not None:
+            if (session := loaded_module(_SESSION)) is not None:
                 session.finish_task()
             _raise_refusal()
             if has_lost_writes():
@@ -336,7 +337,7 @@ class Functions:
         except OtherPython as error:
             raise _refusal(order, error) from None
         except Exception as error:
-            if (calls := sys.modules.get(_CALL_ORDER)) and (own := calls.current_order()):
+            if (calls := loaded_module(_CALL_ORDER)) and (own := calls.current_order()):
                 own.note_raised(error)
             _raise_refusal()
             raise
@@ -345,7 +346,7 @@ class Functions:
             has_lost_writes()  # A failed call's copies are not the next one's.
             if "py_compile" in sys.modules:
                 _note_compiler()
-            if (session := sys.modules.get(_SESSION)) is not None:
+            if (session := loaded_module(_SESSION)) is not None:
                 session.finish()
 
     def _call(self, target: Target, order: CallOrder, on_loaded: Callable[[], None]) -> Noted:

@@ -16,6 +16,8 @@ from contextvars import ContextVar
 from types import FrameType
 from typing import Any, Final
 
+from titan.common.loaded_modules import loaded_module
+
 _LOOK_S: Final = 0.01
 _CLIENTS: Final = "titan-sdk"  # threads of Titan's own clients
 _STDLIB: Final = os.path.dirname(os.__file__) + os.sep  # noqa: PTH120 - few imports
@@ -41,7 +43,7 @@ class Started:
         self.futures: set[Any] = set()
         self.threads: set[threading.Thread] = set()  # only after `note_threads`
         _STARTED.set(self)
-        if pools := sys.modules.get("concurrent.futures.thread"):  # Otherwise all pools are new.
+        if pools := loaded_module("concurrent.futures.thread"):  # Otherwise all pools are new.
             _note_futures(pools.ThreadPoolExecutor)
 
     def join(self, *, module: str, before: set[threading.Thread] | None = None) -> None:
@@ -102,6 +104,8 @@ def _busy(
         return []
     new = [one for one in threading.enumerate() if one not in before and one.ident]
     frames = sys._current_frames() if new else {}
+    # This frame and the table would form a cycle, which keeps the variables of all threads alive.
+    frames.pop(threading.get_ident(), None)
     own = ("titan", module.partition(".")[0])
     return [
         thread
@@ -114,7 +118,7 @@ def _busy(
 
 def _has_process_pool() -> bool:
     """Its workers would keep this call's identity and log, however idle its threads are."""
-    multiprocessing = sys.modules.get("multiprocessing")
+    multiprocessing = loaded_module("multiprocessing")
     return bool(multiprocessing and multiprocessing.active_children())
 
 
@@ -142,7 +146,7 @@ def _is_package_daemon(thread: threading.Thread, stack: list[FrameType]) -> bool
 
 def _coroutines(stack: list[FrameType]) -> list[FrameType]:
     """The suspended tasks of an event loop that runs in this stack."""
-    asyncio = sys.modules.get("asyncio")
+    asyncio = loaded_module("asyncio")
     for frame in stack:
         if asyncio and frame.f_code.co_name == "run_forever":
             tasks = asyncio.all_tasks(frame.f_locals.get("self") or frame)

@@ -21,6 +21,7 @@ from msgspec.structs import replace
 from titan.calls.schemas import signature_of
 from titan.calls.signature import inputs_of, summary_of, with_json_types
 from titan.calls.variables import IMPORTING
+from titan.common.loaded_modules import loaded_module
 from titan.errors import InvalidSpec, TitanError, UserError
 from titan.project.edition import check_project
 from titan.project.layout import is_no_project
@@ -163,7 +164,7 @@ def _import(name: str) -> ModuleType:
     try:
         return importlib.import_module(name)
     except Exception as error:
-        errors = sys.modules.get("django.core.exceptions")
+        errors = loaded_module("django.core.exceptions")
         if errors is None or not isinstance(error, errors.AppRegistryNotReady):
             raise
     sys.modules["django"].setup()

@@ -16,6 +16,7 @@ import sys
 from pathlib import Path
 from typing import Final
 
+from titan.common.loaded_modules import loaded_module
 from titan.spec.call_marks import FOLDER_VARIABLE
 
 _SEPARATOR: Final = b"\0"
@@ -46,7 +47,7 @@ def claim(tag: str) -> bool:
 
 def is_started_process() -> bool:
     """Tell whether `multiprocessing` has started this process."""
-    started = sys.modules.get("multiprocessing.process")
+    started = loaded_module("multiprocessing.process")
     return bool(started and started.parent_process())
 
 
