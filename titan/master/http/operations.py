@@ -97,8 +97,9 @@ async def _look_up(
 ) -> Any:
     page = {name: sent[name] for name in ("limit", operation.cursor) if operation.page}
     caller = HttpCaller(api, changes=False, page=page)
-    if arguments.get("dates") == ("",):  # `date=` selects every date, and not none.
-        del arguments["dates"]
+    for argument in declared.arguments:  # A query string writes None as in `date=`.
+        if argument.default is None and arguments.get(argument.name) in ("", ("",)):
+            del arguments[argument.name]
     found = await declared.function(declared.noun(caller), **arguments)
     return Page(found, caller.next) if get_origin(declared.result) is list else found
 
