@@ -178,9 +178,7 @@ def _say(found: RepairView, *, is_latest: bool, most: int | None) -> None:
     if found.dry_run and any(one.repeated_calls for one in found.runs):
         output.say("hint: --keep-completed reuses completed calls", err=True)
     if found.dry_run and found.runs:
-        output.say(
-            f"nothing was changed; to do exactly this, pass --if-plan {found.plan}", err=True
-        )
+        output.confirm(f"nothing was changed; to do exactly this, pass --if-plan {found.plan}")
     newer = [one for one in found.runs if one.version < one.latest_version]
     if newer and found.action == "rerun" and not is_latest:
         one = newer[0]
