@@ -29,7 +29,7 @@ from titan.api.activity import (
     SearchRuns,
 )
 from titan.api.cluster import ListOrders, OpenEpoch, RaiseVersion, SetRetention
-from titan.api.commands import VERSION, encode_entry
+from titan.api.commands import VERSION, encode_command, encode_entry
 from titan.api.coordination import KvDelete, KvPut
 from titan.api.files import KeepLogs, PublishBlob
 from titan.api.history import ArchiveRuns
@@ -37,6 +37,7 @@ from titan.api.names import MatchName
 from titan.api.namespaces import RemoveNamespace
 from titan.api.notes import AddNote
 from titan.api.pipelines import SavePipeline, SubmitSaved
+from titan.api.plans import PlanChange
 from titan.api.repairs import PlanRepair, Repair
 from titan.api.retention import SetNamespaceRetention, SetPipelineRetention
 from titan.api.runs import CancelRun, DeleteRun, GetRun, ListRuns, RetryJob, SubmitRun
@@ -60,8 +61,9 @@ from titan.master.history.usage import usage_report
 from titan.master.history.writing import Draft
 from titan.master.http.comparison import last_good
 from titan.master.leader.problems import ClusterProblems
+from titan.master.requests.plans import plan_change
 from titan.master.state.proposer import Settled, write_done
-from titan.security.permissions import ROLES, Principal
+from titan.security.permissions import EVERYBODY, ROLES, Principal
 from titan.spec.model import ScheduleSpec
 
 DAY_MS = 86_400_000
@@ -866,3 +868,17 @@ async def test_pruning_deletes_as_many_runs_as_its_plan_counts(
     while batch := (await write(archive, command, "team")).value:
         deleted += batch
     assert counted == deleted == {0: 6, 3: 4, 9: 0}[age_days]
+
+
+@pytest.mark.parametrize("age_days", [0, 100])
+async def test_the_deletion_of_an_archived_run_has_a_plan(archive: Archive, age_days: int) -> None:
+    run = RunId("r-0")
+    archive.do(SubmitRun(run=run, name="x", jobs=(job("a"),)))
+    archive.do(CancelRun(run=run))
+    await archive.writer.archive([run])
+    archive.wait(age_days * DAY_MS)
+    await archive.lead()
+    query = PlanChange(command=encode_command(DeleteRun(run=run)))
+    reading = Reading(archive.writer.store, "default")
+    plan = await plan_change(reading, query, owned=None, by=EVERYBODY, now_ms=0)
+    assert plan.effects[0].startswith("This deletes run r-0 (x) with 1 job")
