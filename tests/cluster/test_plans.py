@@ -31,7 +31,7 @@ async def test_each_front_end_deletes_a_run_after_the_same_plan(shared):
     runs = [await finished(client, f"etl-{number}") for number in range(4)]
     plans = [await client.runs.delete.plan(run) for run in runs]
     assert plans[0].effects[0] == (
-        f"This deletes run {runs[0]} (etl-0) with 1 job, their logs and their artifacts."
+        f"This deletes run {runs[0]} (etl-0) with 1 job, including logs and artifacts."
     )
 
     def in_blocking_client():

@@ -153,7 +153,7 @@ async def _of_deletion(command: DeleteRun, reading: Reading) -> list[str]:
     if why := why_not_deleted(state, state.runs[view.id]):
         raise Conflict(why.why, reason=why.code)
     jobs = counted(sum(view.jobs.values()), "job")
-    text = f"This deletes run {view.id} ({view.name}) with {jobs}, their logs and their artifacts."
+    text = f"This deletes run {view.id} ({view.name}) with {jobs}, including logs and artifacts."
     subruns = _naming("Its sub-runs go too: {}.", list(state.families.get(view.id, ())))
     return [
         Facts(text, (view.id, view.revision, view.ended_ms)),
@@ -164,7 +164,7 @@ async def _of_deletion(command: DeleteRun, reading: Reading) -> list[str]:
 
 async def _of_pruning(reading: Reading, *, until_ms: int) -> list[str]:
     runs = counted(await reading.count_ended(until_ms=until_ms), "finished run")
-    return [f"This deletes {runs} of {reading.namespace}, with their logs and their artifacts."]
+    return [f"This deletes {runs} of {reading.namespace}, including logs and artifacts."]
 
 
 @_effects.register
