@@ -235,3 +235,9 @@ def test_a_closed_output_and_a_full_disk_leave_the_exit_code() -> None:
         check=False,
     )
     assert (ended.stdout, ended.stderr) == ("2\n", "")
+
+
+@pytest.mark.parametrize("amount", ["_", "1__0", "1_"])
+def test_a_misplaced_underscore_in_an_amount_is_the_users_error(amount: str, capsys) -> None:
+    assert cli_main.run(["budgets", "set", "r", "--unit", f"tokens={amount}"]) == 2
+    assert "is not NAME=N" in capsys.readouterr().err

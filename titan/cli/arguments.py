@@ -140,7 +140,7 @@ def _assignments(
 ) -> dict[str, Any] | None:
     given: dict[str, Any] = read_assignments(pairs, option=param.opts[0])
     for name, text in given.items() if is_whole else ():
-        if not re.fullmatch(r"\s*[-+]?[0-9_]{1,18}\s*", text):
+        if not re.fullmatch(r"\s*[-+]?[0-9](_?[0-9]){0,17}\s*", text):
             raise UserError(
                 f"{param.opts[0]} {f'{name}={text}'!r} is not NAME=N", hint="e.g. tokens=50000"
             )
